@@ -335,7 +335,7 @@ fn use_production_sizes(config: &mut Config, settings: &mut Settings) {
     config.append_backlog_bytes = defaults.append_backlog_bytes;
     config.wal.segment_bytes = SEGMENT_BYTES;
     config.checkpoint_bytes = SEGMENT_BYTES / 2;
-    config.block_bytes = SEGMENT_BYTES as u32;
+    (config.block_bytes, config.open_bytes_max) = (SEGMENT_BYTES as u32, u64::MAX);
     config.busy_bytes = defaults.busy_bytes;
     config.recovery_patience = defaults.recovery_patience;
     settings.limits.step_removals_max = Settings::default().limits.step_removals_max;

@@ -1,7 +1,7 @@
 //! `max_working_memory`: one budget for caches and for state held on behalf of clients.
 //!
 //! Client state takes memory from the caches, down to their minimum share. When it has used the rest,
-//! consumers accept no more work. The caches also shrink when the server's memory budget is short.
+//! consumers accept no more work. The caches and the open blocks also shrink when the server's memory budget is short.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use budget::Purpose;
 use jetstream::limits::ServerUsage;
 use store::Timestamp;
-use store::stream::Cache;
+use store::stream::{Cache, OpenPart};
 
 use super::settings::Settings;
 
@@ -19,6 +19,10 @@ const CACHE_PART_MOST: u64 = 4;
 const CACHE_PART_LEAST: u64 = 8;
 /// Caches are resized in steps of one part in this many.
 const STEP_PART: u64 = 64;
+/// Besides that, the open blocks' buffers and indexes may take one part in this many, by [`OpenPart`].
+const OPEN_PARTS: [u64; 2] = [4, 2];
+/// They keep one part in this many of that when the server's memory is short.
+const OPEN_SHORT_PART: u64 = 4;
 /// A shortage ends when client state falls below this share of its limit.
 const RELIEF_PERCENT: u64 = 90;
 
@@ -43,6 +47,12 @@ pub(crate) fn cache_max(bytes_max: u64, waiting: u64) -> usize {
         bytes_max.saturating_sub(waiting).clamp(bytes_max / CACHE_PART_LEAST, bytes_max / CACHE_PART_MOST);
     let step = (bytes_max / STEP_PART).max(1);
     usize::try_from(free / step * step).unwrap_or(usize::MAX)
+}
+
+/// The limit for one part of the open blocks of all streams.
+pub(crate) fn open_blocks_max(settings: &Settings, usage: &ServerUsage, part: OpenPart) -> u64 {
+    let bytes = settings.working_memory / OPEN_PARTS[part as usize];
+    if usage.memory.is_short(settings.limits.memory_budget) { bytes / OPEN_SHORT_PART } else { bytes }
 }
 
 impl WorkingMemory {

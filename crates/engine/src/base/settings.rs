@@ -69,6 +69,8 @@ pub struct Config {
     pub checkpoint_bytes: u64,
     /// Size at which a stream's block file is closed.
     pub block_bytes: u32,
+    /// A limit for the buffers, and one for the indexes, of all open blocks, if it is below their share of the working memory.
+    pub open_bytes_max: u64,
     /// A commit logs stubs for a stream whose messages in it have this size. The sync of their block costs about as
     /// much as writing them to the WAL too.
     pub busy_bytes: usize,
@@ -104,6 +106,7 @@ impl Config {
             append_backlog_bytes: 8 << 20,
             checkpoint_bytes: 32 << 20,
             block_bytes: store::stream::BLOCK_BYTES_DEFAULT,
+            open_bytes_max: u64::MAX,
             busy_bytes: store::stream::BUSY_BYTES_DEFAULT,
             requests_max: 10_000,
             recovery_patience: Duration::from_secs(2),

@@ -1,6 +1,6 @@
 //! The driver's interface to checkpoints. Their contents are defined in `state::checkpoint`.
 
-use store::stream::{CheckpointDone, CheckpointJob, Error as StoreError, Items};
+use store::stream::{CheckpointDone, CheckpointJob, Error as StoreError, Items, OpenPart};
 
 use super::Stream;
 use crate::version::ClusterVersion;
@@ -42,6 +42,11 @@ impl Stream {
     /// Makes the next checkpoint free the space that the store's `reclaimable_bytes` reports.
     pub fn request_compaction(&mut self, is_urgent: bool) {
         self.state.store.request_compaction(is_urgent);
+    }
+
+    /// See [`StreamStore::release_open_part`](store::stream::StreamStore::release_open_part).
+    pub fn release_open_part(&mut self, part: OpenPart) -> Result<(), StoreError> {
+        self.state.store.release_open_part(part)
     }
 
     /// Starts a checkpoint. The job may run on any thread, and its result goes to [`Self::checkpoint_done`].

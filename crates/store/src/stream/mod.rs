@@ -226,10 +226,24 @@ const STEPS_PER_PLAN: usize = 4;
 /// Estimated bytes that a store takes in addition to [`State::bytes`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Overhead {
-    /// In memory, without caches.
+    /// In memory, without caches and the [`OpenPart`]s.
     pub memory: u64,
     /// On disk, without checkpoint items and deleted messages.
     pub disk: u64,
+}
+
+/// The memory that a file store has for the block to which it appends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OpenPart {
+    /// The newest messages. Releasing it writes them.
+    Buffer,
+    /// The block's index. Releasing it makes the next checkpoint close the block, and save the index.
+    Index,
+}
+
+impl OpenPart {
+    /// Both parts.
+    pub const ALL: [Self; 2] = [Self::Buffer, Self::Index];
 }
 
 /// Part of a stream that could not be read back.
@@ -347,6 +361,16 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
 
     /// The memory and disk space of the store's indexes. Cheap to call.
     fn overhead(&self) -> Overhead;
+
+    /// The bytes that [`Self::release_open_part`] would free. Cheap to call.
+    fn open_bytes(&self, _part: OpenPart) -> u64 {
+        0
+    }
+
+    /// Releases a part of the open block, if it has [`Self::open_bytes`]. No answer of the store changes.
+    fn release_open_part(&mut self, _part: OpenPart) -> Result<(), Error> {
+        Ok(())
+    }
 
     /// A prefetch hint with a few dozen subjects of messages that are about to be appended.
     fn expect(&self, subjects: &mut dyn Iterator<Item = &[u8]>);

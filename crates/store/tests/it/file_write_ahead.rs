@@ -11,7 +11,8 @@ use bytes::Bytes;
 use store::Timestamp;
 use store::disk::fault::{EIO, Effect, FaultDisk, Loss, Operation, Rule};
 use store::stream::{
-    Append, Error, Expiry, FileOptions, FileStore, Reference, ReferenceReader, References, StreamStore,
+    Append, Error, Expiry, FileOptions, FileStore, OpenPart, Reference, ReferenceReader, References,
+    StreamStore,
 };
 
 const LARGE: usize = 100;
@@ -130,7 +131,9 @@ impl Replica {
         match random.below(100) {
             0..35 => drop(self.propose(LARGE + random.below(900) as usize)),
             35..42 => drop(self.propose(10)),
-            42..80 => self.apply_next(any + 2)?,
+            42..44 => self.store.release_open_part(OpenPart::Buffer)?,
+            44 => self.store.release_open_part(OpenPart::Index)?,
+            45..80 => self.apply_next(any + 2)?,
             80..83 => self.truncate(),
             83..88 => drop(self.store.remove(any, false)?),
             88..92 => drop(self.store.remove(any, true)?),

@@ -183,6 +183,7 @@ impl Server {
             append_backlog_bytes: 0,
             supported_version: self.supported_version,
             block_bytes: store::stream::BLOCK_BYTES_MIN,
+            open_bytes_max: [u64::MAX, u64::MAX, 2 << 10][self.index % 3],
             // With the small values, most commits log stubs. A restart changes it.
             busy_bytes: [64, 512, 64, 256 << 10][boot as usize % 4],
             // Every other start serves as soon as one stream is open.

@@ -13,6 +13,7 @@ mod lost_majority;
 mod memory;
 mod meta;
 mod mirrors;
+mod open_blocks;
 mod ordering;
 mod rebalancing;
 mod replay;

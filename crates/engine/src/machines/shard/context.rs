@@ -63,6 +63,8 @@ pub(super) struct Context {
     pub(super) blocked: BTreeSet<GroupId>,
     /// The size of all retained logs of memory streams.
     pub(super) retained_bytes: Counter,
+    /// The sum of the replicas' `open_bytes`.
+    pub(super) open_bytes: [u64; 2],
     /// Running background jobs.
     pub(super) jobs: usize,
     /// The time at the start of the turn.
@@ -89,6 +91,7 @@ impl Context {
             admission: Admission::new(&shared.config, shared.mailboxes.shards[number].held_bytes.clone()),
             blocked: BTreeSet::new(),
             retained_bytes: Counter::default(),
+            open_bytes: [0; 2],
             jobs: 0,
             now: shared.now(),
             phase: Phase::Running,

@@ -18,6 +18,7 @@ mod input;
 mod lifecycle;
 mod maintenance;
 mod moves;
+mod open_blocks;
 mod raft;
 mod refusal;
 mod reopens;
@@ -58,6 +59,7 @@ use crate::runtime::shared::Shared;
 use context::{Context, Phase};
 use maintenance::Maintenance;
 use moves::{Move, Moves};
+use open_blocks::OpenBlocks;
 use replica::{Occasion, Replica, Stage};
 use replicas::Replicas;
 pub(crate) use resources::Resources;
@@ -78,6 +80,7 @@ pub(crate) struct Shard {
     maintenance: Maintenance,
     spreader: Spreader,
     moves: Moves,
+    open_blocks: OpenBlocks,
     /// The time for which this turn has waited for the WAL.
     wal_time: Duration,
     /// Empty between turns, and kept for its allocation.
@@ -99,6 +102,7 @@ impl Shard {
             maintenance: Maintenance::default(),
             spreader: Spreader::default(),
             moves: Moves::default(),
+            open_blocks: OpenBlocks::default(),
             wal_time: Duration::ZERO,
             inputs: VecDeque::new(),
             received_bytes: 0,
@@ -395,6 +399,7 @@ impl Machine for Shard {
             input::resume_backlogs(&mut self.replicas);
             self.run_timers();
             space::reclaim_next(&mut self.replicas);
+            self.open_blocks.limit(&mut self.replicas);
             for group in std::mem::take(&mut self.replicas.cx.agenda.unfinished) {
                 self.replicas.with(group, |replica, cx| replica.local.touch(cx));
             }
@@ -420,6 +425,7 @@ impl Machine for Shard {
             Phase::Running
                 if !cx.agenda.unfinished.is_empty()
                     || !cx.agenda.reclaims.is_empty()
+                    || open_blocks::has_excess(cx)
                     || input::can_resume_backlog(&self.replicas) =>
             {
                 Wait::Ready

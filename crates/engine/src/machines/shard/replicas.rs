@@ -190,7 +190,10 @@ impl Replicas {
     }
 
     pub(super) fn remove(&mut self, group: GroupId) -> Option<Box<Replica>> {
-        self.open.remove(&group).inspect(|replica| self.in_memory -= usize::from(!replica.local.is_durable()))
+        let mut replica = self.open.remove(&group)?;
+        self.in_memory -= usize::from(!replica.local.is_durable());
+        replica.set_open_bytes(&mut self.cx, [0; 2]);
+        Some(replica)
     }
 
     /// Drops a replica and answers its open requests with `error`. Its log and files stay.

@@ -1,7 +1,7 @@
-//! Continues a replica's work after its background jobs.
+//! Starts a replica's checkpoints, and continues its work after its background jobs.
 
 use store::disk::Failure;
-use store::stream::{CheckpointDone, Error as StoreError};
+use store::stream::{CheckpointDone, Error as StoreError, OpenPart};
 
 use super::Replica;
 use super::recovery::Event;
@@ -19,6 +19,28 @@ pub(in crate::machines::shard) struct Finished {
 impl Replica {
     pub(in crate::machines::shard) fn begin_checkpoint(&mut self, cx: &mut Context) {
         self.checkpoints.begin(&mut self.local, cx).unwrap_or_else(|failure| self.fail(cx, &failure));
+    }
+
+    /// Updates the shard's total of the open blocks.
+    pub(super) fn count_open_block(&mut self, cx: &mut Context) {
+        let bytes = OpenPart::ALL.map(|part| self.local.stream.store().open_bytes(part));
+        self.set_open_bytes(cx, if self.local.failure().is_none() { bytes } else { [0; 2] });
+    }
+
+    pub(in crate::machines::shard) fn set_open_bytes(&mut self, cx: &mut Context, bytes: [u64; 2]) {
+        let before = std::mem::replace(&mut self.open_bytes, bytes);
+        cx.open_bytes = [0, 1].map(|part| cx.open_bytes[part] - before[part] + bytes[part]);
+    }
+
+    pub(in crate::machines::shard) fn release_open_part(&mut self, cx: &mut Context, part: OpenPart) {
+        if self.open_bytes[part as usize] > 0 && self.local.failure().is_none() {
+            match self.local.stream.release_open_part(part) {
+                Ok(()) if part == OpenPart::Index => self.begin_checkpoint(cx),
+                Ok(()) => {}
+                Err(error) => self.fail(cx, &Failure::of(&error)),
+            }
+        }
+        self.count_open_block(cx);
     }
 
     /// Takes the result of the running checkpoint. After a success, call [`Self::continue_after_checkpoint`].

@@ -39,6 +39,7 @@ impl Replica {
         }
         self.run_effects(cx);
         count_replication(&mut self.local, cx);
+        self.count_open_block(cx);
         release_if_small(&mut self.local.effects.queue);
         let inboxes_due = self.pull_inboxes.advance(cx, &self.local.asset, &self.local.stream);
         let report_due = self.durable_reports.advance(&self.local, cx);

@@ -64,6 +64,8 @@ pub(super) struct Replica {
     pub(super) integrity: Integrity,
     /// It was opened with messages, or its scrub has begun, and no pass has ended since.
     pub(super) needs_scrub: bool,
+    /// The memory of its open block that the shard has counted, by `OpenPart`.
+    pub(super) open_bytes: [u64; 2],
     pub(super) clients: Clients,
     pub(super) pull_inboxes: PullInboxes,
     replica_reads: ReplicaReads,
@@ -80,6 +82,7 @@ impl Replica {
             checkpoints: Checkpointer::new(assign.log.released.index),
             leadership: Leadership::default(),
             integrity: Integrity::default(),
+            open_bytes: [0; 2],
             clients: Clients::default(),
             pull_inboxes: PullInboxes::default(),
             replica_reads: ReplicaReads::default(),

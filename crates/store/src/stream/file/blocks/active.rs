@@ -12,7 +12,12 @@ use crate::stream::file::files::shared::Shared;
 use crate::stream::file::format::chunk::HEADER;
 use crate::stream::file::format::index::Index;
 use crate::stream::file::format::layout::Entry;
-use crate::stream::{Append, Error};
+use crate::stream::{Append, Error, OpenPart};
+
+/// A block is not closed early while it has less than one part in this many of the block size, and an index below
+/// [`INDEX_BYTES_MIN`]. Another two files would cost more than it does.
+const CLOSABLE_PART: u32 = 128;
+const INDEX_BYTES_MIN: usize = 4 << 10;
 
 /// The writer of the active block, which is the last one.
 #[derive(Debug)]
@@ -31,6 +36,8 @@ pub(crate) struct ActiveBlock {
     pub(super) first: u32,
     /// Length of the last buffer, as a guess for the next.
     pub(super) capacity_hint: usize,
+    /// The next checkpoint closes the block.
+    pub is_closing: bool,
 }
 
 impl ActiveBlock {
@@ -43,6 +50,19 @@ impl ActiveBlock {
             adopted: None,
             first: 0,
             capacity_hint: 0,
+            is_closing: false,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn releasable_bytes(&self, part: OpenPart, block_bytes: u32) -> usize {
+        match part {
+            OpenPart::Buffer => self.buffer.capacity(),
+            OpenPart::Index => {
+                let bytes = self.index.memory();
+                let is_large = bytes >= INDEX_BYTES_MIN || self.index.end() >= block_bytes / CLOSABLE_PART;
+                if is_large && !self.is_closing { bytes } else { 0 }
+            }
         }
     }
 

@@ -6,6 +6,8 @@ use super::block::{Block, IndexLocation};
 const LIVE_DIVISOR: u64 = 2;
 /// A block below one part in this many of the block size is merged with a neighbour.
 const SMALL_DIVISOR: u64 = 4;
+/// That neighbour needs one part in this many of its size. Otherwise each of a series of short blocks would copy all earlier ones.
+const NEIGHBOUR_DIVISOR: u64 = 2;
 /// The active block is closed for compaction only from this size.
 const EARLY_CLOSE_BYTES_MIN: u32 = 64 << 10;
 /// When space is short, a block is worth rewriting if one part in this many of its messages is deleted.
@@ -48,7 +50,10 @@ pub(crate) fn fits(first: &Block, bytes: u64, next: &Block, block_bytes: u32) ->
 pub(super) fn is_due(block: &Block, next: Option<&Block>, block_bytes: u32) -> bool {
     // A small block that cannot be merged would be copied alone at every checkpoint.
     let joins = |next: &Block| {
-        is_copyable(next) && is_small(next, block_bytes) && fits(block, block.live_bytes, next, block_bytes)
+        is_copyable(next)
+            && is_small(next, block_bytes)
+            && next.live_bytes >= block.live_bytes / NEIGHBOUR_DIVISOR
+            && fits(block, block.live_bytes, next, block_bytes)
     };
     is_copyable(block)
         && (is_wasteful(block) && block.meta.slots > block.live

@@ -76,6 +76,10 @@ impl Blocks {
         self.active.as_ref().is_some_and(|active| active.adopted.is_some())
     }
 
+    pub(crate) fn is_closing(&self) -> bool {
+        self.active.as_ref().is_some_and(|active| active.is_closing)
+    }
+
     /// Whether the next message, which has this sequence, can be appended without a write.
     pub(crate) fn has_written(&mut self, sequence: u64) -> bool {
         let target = self.ahead.chunk_at(sequence).map(|chunk| chunk.target.clone());

@@ -54,6 +54,10 @@ impl Capture<'_> {
             None => compact::plan(self.blocks, pins, next_block, requested)?,
             Some(_) => Vec::new(),
         };
+        // This follows the plan, so that a shutdown does not wait for copies of the blocks that it closes.
+        if self.blocks.is_closing() {
+            self.close_last()?;
+        }
         // A base records all blocks, and a delta those that have changed.
         let list = &self.blocks.list;
         let positions = if base {

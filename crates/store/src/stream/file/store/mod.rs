@@ -30,7 +30,7 @@ use crate::stream::file::runs::prefix::Prefix;
 use crate::stream::subjects::SubjectIndex;
 use crate::stream::{
     Append, CheckpointDone, CheckpointJob, Count, Damage, Dropped, Error, Expiry, Filter, Lookahead, Matches,
-    Message, Overhead, Recovered, Removed, State, StreamStore, SubjectState,
+    Message, OpenPart, Overhead, Recovered, Removed, State, StreamStore, SubjectState,
 };
 
 /// Memory for a message with its own TTL.
@@ -178,6 +178,26 @@ impl StreamStore for FileStore {
                 + expiries * EXPIRY_DISK_BYTES
                 + blocks.saturating_sub(1) * BLOCK_DISK_BYTES,
         }
+    }
+
+    fn open_bytes(&self, part: OpenPart) -> u64 {
+        let active = self.blocks.active.as_ref().filter(|_| self.failed.is_none());
+        active
+            .map_or(0, |active| active.releasable_bytes(part, self.blocks.shared.options.block_bytes) as u64)
+    }
+
+    fn release_open_part(&mut self, part: OpenPart) -> Result<(), Error> {
+        if self.open_bytes(part) == 0 {
+            return Ok(());
+        }
+        match part {
+            OpenPart::Buffer => {
+                let flushed = self.blocks.flush();
+                self.guard(flushed)?;
+            }
+            OpenPart::Index => self.blocks.active.iter_mut().for_each(|active| active.is_closing = true),
+        }
+        Ok(())
     }
 
     fn expect(&self, subjects: &mut dyn Iterator<Item = &[u8]>) {
@@ -397,6 +417,7 @@ impl StreamStore for FileStore {
     fn wants_checkpoint(&self) -> bool {
         self.checkpoints.has_unsaved_changes(&self.blocks)
             || self.checkpoints.requested_compaction.is_some()
+            || self.blocks.is_closing()
             || self.is_indexing()
     }
 

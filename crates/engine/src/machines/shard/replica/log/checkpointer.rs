@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use multiraft::Position;
 use store::disk::Failure;
-use store::stream::{CheckpointJob, Error as StoreError};
+use store::stream::{CheckpointJob, Error as StoreError, OpenPart};
 
 use crate::base::wal_batch::Record;
 use crate::machines::shard::context::Context;
@@ -178,6 +178,8 @@ impl Checkpointer {
             self.cover(local.applied);
             self.release(local, cx, u64::MAX);
         } else if !local.is_replicated() || local.stream.state().last_sequence > 0 {
+            // Without a saved index, the next start would read all messages of the open block.
+            local.stream.release_open_part(OpenPart::Index).map_err(|error| Failure::of(&error))?;
             self.begin(local, cx)?;
         }
         Ok(())

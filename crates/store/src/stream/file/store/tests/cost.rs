@@ -7,7 +7,8 @@ use crate::Timestamp;
 use crate::disk::fault::FaultDisk;
 use crate::stream::work::{self, BLOCK_VISITS};
 use crate::stream::{
-    Append, Cache, Dropped, Expiry, FileOptions, FileStore, Filter, Items, ReplicaStore, StreamStore,
+    Append, Cache, Dropped, Expiry, FileOptions, FileStore, Filter, Items, OpenPart, ReplicaStore,
+    StreamStore,
 };
 
 /// The messages of the smaller store, ten to a block.
@@ -271,4 +272,24 @@ fn a_purge_counts_the_subjects_of_a_run_in_metered_steps() {
         }
         assert!(pauses > 0 && store.state().first_sequence > N / 4, "{pauses} pauses; {:?}", store.state());
     }
+}
+
+#[test]
+fn merging_a_series_of_short_blocks_copies_each_message_a_few_times() {
+    let options = FileOptions { block_bytes: 256 << 10, ..FileOptions::new(1, Arc::new(Cache::new(0))) };
+    let mut store = FileStore::open(Arc::new(FaultDisk::new(1)), Path::new("/s"), options).unwrap().0;
+    let mut written = std::collections::BTreeMap::new();
+    for sequence in 1..=600 {
+        append(&mut store, sequence, "common");
+        if sequence % 5 == 0 {
+            store.release_open_part(OpenPart::Index).unwrap();
+            checkpoint(&mut store);
+            written
+                .extend(store.blocks.list.iter().map(|block| (block.meta.number, u64::from(block.meta.len))));
+        }
+    }
+    let written: u64 = written.values().sum();
+    assert!(written < 7 * store.bytes, "{written} bytes for {}", store.bytes);
+    assert!(store.blocks.list.len() < 12, "{} blocks", store.blocks.list.len());
+    super::check(&store);
 }
