@@ -13,6 +13,7 @@
 mod file;
 mod lookahead;
 mod memory;
+mod meter;
 mod plan;
 mod snapshot;
 mod subjects;

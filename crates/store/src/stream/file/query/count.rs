@@ -10,7 +10,7 @@ use super::Query;
 use super::lookup::Wanted;
 use super::selector::{Selector, length};
 use crate::stream::file::blocks::list::End;
-use crate::stream::file::blocks::meter::PauseAt;
+use crate::stream::meter::PauseAt;
 use crate::stream::subjects::stale::{bound, is_stale};
 use crate::stream::{Count, Error, Filter};
 

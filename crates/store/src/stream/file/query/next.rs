@@ -6,8 +6,8 @@ use super::lookup::Wanted;
 use super::select::Walk;
 use super::selector::{Found, Selected, Selector};
 use crate::stream::file::blocks::list::End;
-use crate::stream::file::blocks::meter::PauseAt;
 use crate::stream::lookahead::{Known, Lookahead, Next};
+use crate::stream::meter::PauseAt;
 use crate::stream::subjects::stale::{bound, is_stale};
 use crate::stream::{Error, Filter, Message};
 

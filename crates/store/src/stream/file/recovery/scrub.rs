@@ -4,13 +4,13 @@
 //! messages for repair. A sole copy only reports them, because a person may still put the file right.
 
 use crate::stream::file::blocks::block::IndexLocation;
-use crate::stream::file::blocks::meter::PauseAt;
 use crate::stream::file::blocks::{Blocks, READ_AHEAD};
 use crate::stream::file::checkpoint::Checkpoints;
 use crate::stream::file::files::reader::{BlockReader, parse_index};
 use crate::stream::file::files::shared::CHECKPOINT;
 use crate::stream::file::format::index::Detail;
 use crate::stream::file::format::journal;
+use crate::stream::meter::PauseAt;
 use crate::stream::{Damage, Error};
 
 /// One step of a scrub.

@@ -18,7 +18,6 @@ use crate::Timestamp;
 use crate::disk::Disk;
 use crate::stream::file::blocks::Blocks;
 use crate::stream::file::blocks::bookmarks::Bookmarks;
-use crate::stream::file::blocks::meter::PauseAt;
 use crate::stream::file::checkpoint::Checkpoints;
 use crate::stream::file::checkpoint::capture::Capture;
 use crate::stream::file::files::options::FileOptions;
@@ -27,6 +26,7 @@ use crate::stream::file::format::chunk::Compression;
 use crate::stream::file::query::{Caches, Query};
 use crate::stream::file::recovery::{self, Opened};
 use crate::stream::file::runs::prefix::Prefix;
+use crate::stream::meter::PauseAt;
 use crate::stream::subjects::SubjectIndex;
 use crate::stream::{
     Append, CheckpointDone, CheckpointJob, Count, Damage, Dropped, Error, Expiry, Filter, Lookahead, Matches,

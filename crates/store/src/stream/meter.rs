@@ -5,9 +5,8 @@
 
 use std::cell::Cell;
 
-use crate::stream::Error;
-use crate::stream::file::files::cold::ColdRead;
 use crate::stream::work::{self, Work};
+use crate::stream::{ColdRead, Error};
 
 /// A step has one entry for this many bytes of a block, so small blocks let tests reach its end.
 const BLOCK_BYTES_PER_ENTRY: u32 = 256;
