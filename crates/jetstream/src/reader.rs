@@ -137,11 +137,11 @@ impl Reader {
         count: &mut Count,
         last: u64,
     ) -> Result<(), Error> {
-        let (before, is_urgent) = (count.through, self.is_urgent());
+        let (before, is_urgent) = (*count, self.is_urgent());
         let result = self.read(store, effects, Priority::Foreground, |store| {
             if is_urgent { count.finish(*store, filter, last) } else { store.count_on(filter, count, last) }
         });
-        if count.through > before {
+        if *count != before {
             self.note_progress();
         }
         result

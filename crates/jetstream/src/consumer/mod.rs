@@ -52,6 +52,9 @@ use crate::limits::Limits;
 use crate::problems::{ConsumerFacts, Waits};
 use crate::waiting::Standby;
 
+/// The work of handling one removed message, in the unit of the store's meter.
+const REMOVAL_WORK: usize = 2;
+
 /// A consumer.
 #[derive(Debug)]
 pub struct Consumer {
@@ -326,6 +329,7 @@ impl Consumer {
 
     /// Handles the removal of one message.
     pub fn handle_removed(&mut self, ctx: &mut Context<'_>, removed: &Removed, reason: RemoveReason) {
+        ctx.store.meter().charge(REMOVAL_WORK);
         self.committed.remove(removed, reason);
         self.on_leader(|leader| leader.handle_removed(ctx, removed, reason));
         self.charge_standby(ctx.outside.limits());

@@ -17,10 +17,13 @@ mod meter;
 mod plan;
 mod snapshot;
 mod subjects;
+mod sums;
 pub mod work;
 
 #[cfg(test)]
 mod cost_tests;
+#[cfg(test)]
+mod step_tests;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -36,6 +39,7 @@ pub use file::{
 };
 pub use lookahead::Lookahead;
 pub use memory::MemoryStore;
+pub use meter::Meter;
 pub use snapshot::{Integrity, Pass, ReplicaStore, Snapshot};
 pub use subjects::{SubjectId, SubjectIndex};
 
@@ -179,8 +183,11 @@ pub struct Count {
     pub messages: u64,
     /// The last sequence that they cover.
     pub through: u64,
-    /// The per-subject totals cannot answer this count, so later steps go straight to the blocks.
-    needs_blocks: bool,
+    /// The per-subject totals cannot answer this count, so later steps go straight to the messages.
+    needs_scan: bool,
+    /// The id of its paused sum of those totals, and the subjects that it has examined.
+    sum: Option<u64>,
+    examined: usize,
 }
 
 impl Count {
@@ -319,6 +326,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// The end of a query's step.
+    fn pause() -> Self {
+        Self::Cold(ColdRead::empty())
+    }
+
     /// Describes a read error as damage.
     #[must_use]
     pub fn damage(&self) -> Damage {
@@ -422,23 +434,24 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
         &self,
         filter: &Filter,
         from: &mut u64,
-        _lookahead: Option<&mut Lookahead>,
-    ) -> Result<Option<Message>, Error> {
-        self.next(filter, *from)
+        lookahead: Option<&mut Lookahead>,
+    ) -> Result<Option<Message>, Error>;
+
+    /// Continues a count up to `last`, which was the last sequence when the count began, or is later. It pauses like `seek`.
+    fn count_on(&self, filter: &Filter, count: &mut Count, last: u64) -> Result<(), Error>;
+
+    /// The meter that the store and its readers charge.
+    fn meter(&self) -> &Meter;
+
+    /// Resets the meter for the caller's next step. A step is unlimited until the first call.
+    fn begin_step(&self, is_limited: bool) {
+        self.meter().begin_step(is_limited);
     }
 
-    /// Continues a count up to `last`. It pauses like `seek`.
-    fn count_on(&self, filter: &Filter, count: &mut Count, last: u64) -> Result<(), Error> {
-        count.finish(self, filter, last)
-    }
-
-    /// Resets the read budget for the caller's next step. The budget is unlimited until the first call.
-    fn begin_step(&self, _is_limited: bool) {}
-
-    /// Whether the reads of this step have taken a few milliseconds, so that the caller should let other streams run.
+    /// Whether the work of this step has taken a few milliseconds, so that the caller should let other streams run.
     /// That depends on the caches, so no replicated state may depend on it.
     fn is_step_spent(&self) -> bool {
-        false
+        self.meter().is_step_spent()
     }
 
     /// While this is false, a query that can fail does so with [`Error::Cold`] instead of waiting for the device. No
@@ -482,7 +495,19 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
 
     /// Calls `visit` with each matching subject, in byte order, and its message count, until it returns
     /// false.
-    fn for_each_subject(&self, filter: &Filter, visit: &mut dyn FnMut(&[u8], u64) -> bool);
+    fn for_each_subject(&self, filter: &Filter, visit: &mut dyn FnMut(&[u8], u64) -> bool) {
+        self.for_each_subject_from(filter, b"", usize::MAX, visit);
+    }
+
+    /// The same from the subject `start` on. It examines at most `budget` subjects, which is at least two, and then
+    /// returns the one at which to continue.
+    fn for_each_subject_from(
+        &self,
+        filter: &Filter,
+        start: &[u8],
+        budget: usize,
+        visit: &mut dyn FnMut(&[u8], u64) -> bool,
+    ) -> Option<Vec<u8>>;
 
     /// Deleted ranges between the first and the last sequence, ascending, at most `max` of them from sequence
     /// `from` on.

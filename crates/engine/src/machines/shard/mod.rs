@@ -16,6 +16,7 @@ mod departures;
 mod direct_get;
 mod input;
 mod lifecycle;
+mod long_work;
 mod maintenance;
 mod moves;
 mod open_blocks;
@@ -57,6 +58,7 @@ use crate::runtime::input::{
 };
 use crate::runtime::shared::Shared;
 use context::{Context, Phase};
+use long_work::LongWork;
 use maintenance::Maintenance;
 use moves::{Move, Moves};
 use open_blocks::OpenBlocks;
@@ -80,6 +82,7 @@ pub(crate) struct Shard {
     maintenance: Maintenance,
     spreader: Spreader,
     moves: Moves,
+    long_work: LongWork,
     open_blocks: OpenBlocks,
     /// The time for which this turn has waited for the WAL.
     wal_time: Duration,
@@ -102,6 +105,7 @@ impl Shard {
             maintenance: Maintenance::default(),
             spreader: Spreader::default(),
             moves: Moves::default(),
+            long_work: LongWork::default(),
             open_blocks: OpenBlocks::default(),
             wal_time: Duration::ZERO,
             inputs: VecDeque::new(),
@@ -388,13 +392,7 @@ impl Machine for Shard {
             self.handle(input);
         }
         self.inputs = inputs;
-        for group in std::mem::take(&mut self.replicas.cx.agenda.applying) {
-            self.replicas.with(group, Replica::continue_applying);
-            if self.replicas.cx.phase == Phase::Running {
-                catch_up::advance(&mut self.replicas, group);
-                snapshot_source::resume(&mut self.replicas, group);
-            }
-        }
+        self.long_work.advance(&mut self.replicas);
         if self.replicas.cx.phase == Phase::Running {
             input::resume_backlogs(&mut self.replicas);
             self.run_timers();

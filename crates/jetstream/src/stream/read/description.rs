@@ -1,4 +1,4 @@
-//! Answers that describe consumers. Each needs its exact backlog, which may take many turns to count.
+//! Answers that describe consumers. Each needs its exact backlog, which may take many turns to count. So may a page of subjects.
 //!
 //! Monitoring must not time out meanwhile. Its lists leave out the consumers that are not counted in time, and those counts
 //! continue for the next request.
@@ -13,6 +13,7 @@ use budget::Queue;
 use store::Timestamp;
 
 use super::health;
+use super::subject_page::SubjectPage;
 use crate::consumer::{Consumer, Leader};
 use crate::effect::{Effect, Effects};
 use crate::reader::Reader;
@@ -27,12 +28,13 @@ const MONITORING_WAIT: Duration = Duration::from_millis(1500);
 /// A queue of this size refuses new requests. That is more than 10,000 requests about one consumer.
 const QUEUE_BYTES_MAX: usize = 16 << 20;
 
-/// An answer, and the consumers that it still lacks.
+/// An answer, and the subjects and consumers that it still lacks.
 #[derive(Debug)]
 pub(crate) struct Description {
     /// `None` if the answer has been sent, and only its counts continue.
     token: Option<Token>,
     response: Response,
+    subjects: Option<Box<SubjectPage>>,
     consumers: VecDeque<u64>,
     pub(super) has_health: bool,
     /// When monitoring has asked for it. `None` for an answer that has to be complete.
@@ -47,6 +49,7 @@ impl Description {
         Self {
             token: Some(token),
             response,
+            subjects: None,
             consumers: consumers.into_iter().collect(),
             has_health: false,
             monitored_at: None,
@@ -57,6 +60,14 @@ impl Description {
 
     pub(crate) fn of_consumer(token: Token, id: u64) -> Self {
         Self::new(token, Response::Consumer(Box::default()), [id])
+    }
+
+    /// Adds the next subjects of a page to a stream's info, and keeps the rest of the page.
+    pub(super) fn add_subjects(&mut self, ctx: &Context<'_>, page: Option<SubjectPage>) {
+        if let Response::StreamPage { info, subjects } = &mut self.response {
+            let rest = page.and_then(|page| page.advance(&*ctx.state.store, &mut info.state, subjects));
+            self.subjects = rest.map(Box::new);
+        }
     }
 
     fn is_list(&self) -> bool {
@@ -75,6 +86,16 @@ impl Description {
     /// Sends the answer, or returns the rest for a later turn. Only a leader, which passes its `unlogged` notes, leaves a rest.
     pub(crate) fn advance(mut self, ctx: &mut Context<'_>, unlogged: Option<&Notes>) -> Option<Self> {
         let (may_wait, mut done) = (unlogged.is_some() && self.token != Some(Token::NoReply), 0);
+        // A paused command is half applied.
+        while let Some(page) = self.subjects.take_if(|_| !may_wait || !ctx.state.is_paused()) {
+            self.add_subjects(ctx, Some(*page));
+            if may_wait && ctx.state.store.is_step_spent() {
+                break;
+            }
+        }
+        if self.subjects.is_some() {
+            return Some(self);
+        }
         if !self.left_out.is_empty() && self.is_overdue(ctx, 2 * MONITORING_WAIT) {
             self.left_out.extend(self.consumers.drain(..));
         }
@@ -130,7 +151,9 @@ impl Description {
     }
 
     fn size(&self) -> usize {
-        size_of::<(Self, ConsumerInfo)>() + self.consumers.len() * size_of::<u64>()
+        size_of::<(Self, ConsumerInfo)>()
+            + self.consumers.len() * size_of::<u64>()
+            + self.subjects.as_ref().map_or(0, |page| page.bytes as usize)
     }
 }
 
@@ -170,7 +193,10 @@ impl Descriptions {
     /// Advances an answer if it is its turn, and returns the rest.
     fn attempt(&self, ctx: &mut Context<'_>, unlogged: &Notes, own: Description) -> Option<Description> {
         let is_busy = ctx.state.store.is_step_spent() || own.is_list() && !self.lists.is_empty();
-        if is_busy && !own.consumers.is_empty() && own.token != Some(Token::NoReply) {
+        if is_busy
+            && (own.subjects.is_some() || !own.consumers.is_empty())
+            && own.token != Some(Token::NoReply)
+        {
             Some(own)
         } else {
             own.advance(ctx, Some(unlogged))

@@ -3,25 +3,16 @@
 use api::Time;
 use api::jetstream::metadata::LINEAGE;
 use api::jetstream::request::StreamInfoDetails;
-use api::jetstream::response::SUBJECTS_LIMIT;
 use api::jetstream::stream::{StreamInfo, StreamState};
 use store::Timestamp;
-use store::stream::{Filter, StreamStore};
+use store::stream::StreamStore;
 
 use crate::clock::api_time;
-use crate::limits::Limits;
-use crate::request::Response;
 use crate::stream::health::Health;
 use crate::stream::state::ReplicatedState;
 
 /// Most deleted sequences that an info lists.
 const DELETED_MAX: usize = 1_000_000;
-/// A page of subjects may take one part in this many of the free memory, because the answer copies it twice.
-const PAGE_PART: u64 = 8;
-/// Bytes that a page may take however short memory is.
-const PAGE_BYTES_MIN: u64 = 1 << 20;
-/// Memory per subject of a page, besides its name.
-const ENTRY_BYTES: u64 = 64;
 
 /// The info without the mirror and the sources, which the leader adds.
 pub(crate) fn stream_info(state: &ReplicatedState, health: &Health, now: Timestamp) -> StreamInfo {
@@ -57,34 +48,14 @@ pub(crate) fn stream_state(state: &ReplicatedState) -> StreamState {
     }
 }
 
-/// Adds the deleted sequences and a page of subjects, if the request asks for them.
-pub(super) fn with_details(
+/// Adds the deleted sequences, if the request asks for them.
+pub(super) fn with_deleted(
     mut info: StreamInfo,
     store: &dyn StreamStore,
     request: &StreamInfoDetails,
-    limits: &Limits,
-) -> Response {
+) -> StreamInfo {
     if request.deleted_details {
         info.state.deleted = store.deleted(0, DELETED_MAX).into_iter().flatten().take(DELETED_MAX).collect();
     }
-    let mut subjects = 0u64;
-    if !request.subjects_filter.is_empty() {
-        let filter = match request.subjects_filter.as_str() {
-            ">" => Filter::All,
-            pattern => Filter::one(pattern.as_bytes()),
-        };
-        let offset = u64::try_from(request.offset).unwrap_or(0);
-        let page = offset..offset.saturating_add(SUBJECTS_LIMIT.unsigned_abs());
-        let free = limits.server_usage.memory.free(limits.server.memory_budget);
-        let mut room = (free / PAGE_PART).max(PAGE_BYTES_MIN);
-        store.for_each_subject(&filter, &mut |subject, messages| {
-            if page.contains(&subjects) && room > 0 {
-                room = room.saturating_sub(subject.len() as u64 + ENTRY_BYTES);
-                info.state.subjects.insert(String::from_utf8_lossy(subject).into_owned(), messages);
-            }
-            subjects += 1;
-            true
-        });
-    }
-    Response::StreamPage { info: Box::new(info), subjects }
+    info
 }

@@ -7,6 +7,7 @@ mod get;
 mod health;
 pub(super) mod info;
 mod parked;
+mod subject_page;
 
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::{Retention, StreamInfo};
@@ -14,6 +15,7 @@ use api::jetstream::stream::{Retention, StreamInfo};
 pub(super) use consumers::find_consumer;
 pub(super) use description::{Description, Descriptions};
 use direct::PendingGets;
+use subject_page::SubjectPage;
 
 use super::context::Context;
 use super::state::{Notes, ReplicatedState};
@@ -59,11 +61,11 @@ pub(super) fn answer(
             let info = StreamInfo { health, ..stream_info(ctx) };
             let has_consumers = detail == Some(HealthDetail::Consumers) && unlogged.is_some();
             let consumers = if has_consumers { health::checked_consumers(ctx) } else { Vec::new() };
-            Ok(Description::new(
-                token,
-                info::with_details(info, &*ctx.state.store, &details, ctx.limits()),
-                consumers,
-            ))
+            let info = Box::new(info::with_deleted(info, &*ctx.state.store, &details));
+            let mut description =
+                Description::new(token, Response::StreamPage { info, subjects: 0 }, consumers);
+            description.add_subjects(ctx, SubjectPage::new(&details, ctx.limits()));
+            Ok(description)
         }
         Request::Lineage { emptied, headers } => {
             Ok(Description::new(token, lineage(&ctx.state, emptied, &headers), []))

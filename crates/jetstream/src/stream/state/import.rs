@@ -48,8 +48,8 @@ impl ReplicatedState {
         let mut ranges = adjust.remove;
         self.in_steps(env, move |state, env| {
             while let Some((from, to)) = ranges.last_mut() {
-                let found = state.search_step(&Filter::All, *from, *to)?;
-                state.remove_all(env, &found.sequences, RemoveReason::Deleted)?;
+                let mut found = state.search_step(&Filter::All, *from, *to)?;
+                state.remove_found(env, &mut found, RemoveReason::Deleted)?;
                 if Progress::advance(from, found.next) == Progress::Paused {
                     return Ok(Progress::Paused);
                 }

@@ -18,6 +18,7 @@ mod latest;
 mod notes;
 mod recent_removals;
 mod removal;
+mod removal_batch;
 mod retention;
 mod rules;
 mod salvage;

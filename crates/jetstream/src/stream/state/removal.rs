@@ -1,7 +1,8 @@
 //! Deletes and purges messages, and keeps consumers, schedules and dead letters in step with the store.
 
-use store::stream::{Dropped, Error as StoreError, Filter, Removed, StreamStore};
+use store::stream::{Dropped, Error as StoreError, Filter, Matches, Removed, StreamStore};
 
+use super::removal_batch::RemovalBatch;
 use super::steps::Progress;
 use super::{Env, Outcome, ReplicatedState, Unsaved};
 use crate::consumer::RemoveReason;
@@ -38,19 +39,26 @@ impl ReplicatedState {
         Ok(true)
     }
 
-    /// Removes these ascending sequences.
-    pub(super) fn remove_all(
+    /// Removes the messages that a search has found, as far as the step reaches. The rest is left to the next search.
+    pub(super) fn remove_found(
         &mut self,
         env: &mut Env<'_>,
-        sequences: &[u64],
+        found: &mut Matches,
         reason: RemoveReason,
     ) -> Result<(), StoreError> {
-        let mut removed = Vec::with_capacity(sequences.len());
-        for sequence in sequences {
-            removed.extend(self.remove_from_store(*sequence, false)?);
+        let (mut batch, mut done) = (RemovalBatch::new(reason), 0);
+        while let Some(sequence) = found.sequences.get(done) {
+            done += 1;
+            if self
+                .remove_from_store(*sequence, false)?
+                .is_some_and(|removed| !batch.push(self, env, removed))
+            {
+                break;
+            }
         }
-        let (consumers, mut ctx) = self.consumers_mut(env);
-        consumers.removed_many(&mut ctx, &removed, reason);
+        batch.flush(self, env);
+        found.next = found.sequences.get(done).copied().or(found.next);
+        found.sequences.truncate(done);
         Ok(())
     }
 
@@ -111,8 +119,8 @@ impl ReplicatedState {
             }
             let mut found = state.search_step(&filter, remove_from, u64::MAX)?;
             found.sequences.truncate(usize::try_from(count - keep).unwrap_or(usize::MAX));
+            state.remove_found(env, &mut found, RemoveReason::SubjectPurged)?;
             count -= found.sequences.len() as u64;
-            state.remove_all(env, &found.sequences, RemoveReason::SubjectPurged)?;
             Ok(Progress::advance(&mut remove_from, found.next.filter(|_| count > keep)))
         })
     }
@@ -130,8 +138,8 @@ impl ReplicatedState {
         }
         let mut from = 0;
         self.in_steps(env, move |state, env| {
-            let found = state.search_step(&filter, from, up_to)?;
-            state.remove_all(env, &found.sequences, reason)?;
+            let mut found = state.search_step(&filter, from, up_to)?;
+            state.remove_found(env, &mut found, reason)?;
             Ok(Progress::advance(&mut from, found.next))
         })
     }

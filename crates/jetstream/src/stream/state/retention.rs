@@ -9,6 +9,7 @@ use api::jetstream::stream::{Discard, Retention};
 use store::stream::{Error as StoreError, Filter};
 
 use super::dead_letters::Removable;
+use super::removal_batch::RemovalBatch;
 use super::steps::Progress;
 use super::{Env, ReplicatedState};
 use crate::consumer::{Applied, RemoveReason};
@@ -124,7 +125,7 @@ impl ReplicatedState {
         if config.discard == Discard::New || messages_max.is_none() && bytes_max.is_none() {
             return Ok(Progress::Done);
         }
-        let (mut count, mut batch) = (0, Vec::new());
+        let (mut count, mut batch) = (0, RemovalBatch::new(RemoveReason::Limits));
         let progress = loop {
             let stored = self.store.state();
             let messages = stored.messages.saturating_sub(self.dead_letters.len() as u64);
@@ -153,12 +154,11 @@ impl ReplicatedState {
             if count <= SINGLE_REMOVALS_MAX {
                 let (consumers, mut ctx) = self.consumers_mut(env);
                 consumers.removed(&mut ctx, &removed, RemoveReason::Limits);
-            } else {
-                batch.push(removed);
+            } else if !batch.push(self, env, removed) {
+                self.steps.spend(u64::MAX);
             }
         };
-        let (consumers, mut ctx) = self.consumers_mut(env);
-        consumers.removed_many(&mut ctx, &batch, RemoveReason::Limits);
+        batch.flush(self, env);
         Ok(progress)
     }
 

@@ -279,3 +279,57 @@ fn a_watcher_is_created_and_refiltered_in_steps() {
     bench.world.limits.server.step_removals_max = u64::MAX;
     assert_eq!(bench.replayed().digest(), bench.stream.digest());
 }
+
+#[test]
+fn a_removal_takes_smaller_steps_the_more_consumers_hold_its_messages() {
+    type Action = fn(&mut Bench);
+    let actions: [Action; 2] =
+        [|bench| purge(bench, EACH_MESSAGE), |bench| update(bench, |config| config.max_msgs = 1)];
+    for action in actions {
+        let [idle, holding] = [false, true].map(|holds| {
+            let mut bench = Bench::with(r#""storage":"file""#);
+            (0..400).for_each(|_| bench.publish("s.0", Bytes::new(), Bytes::new(), None));
+            for number in 0..20 {
+                let start = if holds { "all" } else { "new" };
+                let config = format!(
+                    r#"{{"durable_name":"c{number}","ack_policy":"explicit","deliver_subject":"p","deliver_policy":"{start}"}}"#
+                );
+                create(&mut bench, &config);
+            }
+            action(&mut bench);
+            bench.settle();
+            assert!(bench.stream.state().messages <= 1);
+            bench.largest_step
+        });
+        assert!(holding <= 50 && idle > 50, "{holding} and {idle} messages in a step");
+    }
+}
+
+#[test]
+fn a_page_of_many_subjects_takes_several_turns_and_one_of_few_takes_none() {
+    let mut bench = Bench::with(LIMITS);
+    (0..5000).for_each(|number| {
+        bench.publish(&format!("s.{}.{number}", number % 100), Bytes::new(), Bytes::new(), None)
+    });
+    bench.settle();
+    for (filter, offset, total, is_immediate) in
+        [("s.>", 0, 5000, false), ("s.*.*", 4000, 5000, false), ("s.7.*", 0, 50, true)]
+    {
+        bench.request(Request::StreamInfo(StreamInfoDetails {
+            subjects_filter: filter.into(),
+            offset,
+            ..Default::default()
+        }));
+        assert_eq!(
+            bench.effects.queue.iter().any(|effect| matches!(effect, Effect::Reply(..))),
+            is_immediate
+        );
+        let page = bench.settle().into_iter().find_map(|effect| match effect {
+            Effect::Reply(_, Ok(Response::StreamPage { info, subjects })) => {
+                Some((subjects, info.state.subjects.len() as i64))
+            }
+            _ => None,
+        });
+        assert_eq!(page, Some((total, total as i64 - offset)), "{filter}");
+    }
+}

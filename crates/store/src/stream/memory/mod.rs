@@ -22,10 +22,12 @@ use hashbrown::HashMap;
 use self::by_subject::BySubject;
 use self::page::{Lifetime, Slot};
 use self::pages::Pages;
+use super::meter::{Meter, PauseAt};
 use super::plan::Planner;
+use super::sums::Sums;
 use super::{
-    Append, CheckpointDone, CheckpointJob, Compression, Damage, Error, Expiry, Filter, Matches, Message,
-    Overhead, Removed, State, StreamStore, SubjectState,
+    Append, CheckpointDone, CheckpointJob, Compression, Count, Damage, Error, Expiry, Filter, Lookahead,
+    Matches, Message, Overhead, Removed, State, StreamStore, SubjectState,
 };
 use crate::Timestamp;
 
@@ -44,6 +46,8 @@ pub struct MemoryStore {
     pages: Pages,
     subjects: BySubject,
     planner: RefCell<Planner>,
+    sums: Sums,
+    meter: Meter,
     /// Messages with a TTL, by expiry time.
     expiries: BTreeSet<(Timestamp, u64)>,
     /// The same by sequence.
@@ -81,6 +85,7 @@ impl MemoryStore {
     fn take(&mut self, sequence: u64) -> Option<Removed> {
         let slot = self.pages.take(sequence)?;
         self.subjects.remove(slot.subject, slot.subject_bytes(), sequence);
+        self.sums.note(slot.subject_bytes(), sequence, -1);
         if slot.lifetime == Lifetime::OwnAndMaxAge
             && let Some(time) = self.ttls.remove(&sequence)
         {
@@ -96,6 +101,7 @@ impl MemoryStore {
         let pages = std::mem::take(&mut self.pages);
         self.subjects = BySubject::default();
         self.planner.take();
+        self.sums.clear();
         self.expiries.clear();
         self.ttls = HashMap::new();
         self.bytes = 0;
@@ -164,6 +170,7 @@ impl StreamStore for MemoryStore {
             lifetime,
         };
         self.pages.push(sequence, slot);
+        self.sums.note(subject, sequence, 1);
         self.last_sequence = sequence;
         self.last_timestamp = Some(timestamp);
         Ok(())
@@ -187,8 +194,27 @@ impl StreamStore for MemoryStore {
     }
 
     fn next(&self, filter: &Filter, from: u64) -> Result<Option<Message>, Error> {
-        let Some(sequence) = self.next_sequence(filter, from) else { return Ok(None) };
-        self.load(sequence)
+        self.next_sequence(filter, &mut { from }, PauseAt::NEVER)?
+            .map_or(Ok(None), |sequence| self.load(sequence))
+    }
+
+    fn seek(
+        &self,
+        filter: &Filter,
+        from: &mut u64,
+        _: Option<&mut Lookahead>,
+    ) -> Result<Option<Message>, Error> {
+        self.next_sequence(filter, from, self.meter.after_step())?
+            .map_or(Ok(None), |sequence| self.load(sequence))
+    }
+
+    fn count_on(&self, filter: &Filter, count: &mut Count, last: u64) -> Result<(), Error> {
+        self.count_up_to(filter, count, last, self.meter.after_step())
+    }
+
+    #[inline]
+    fn meter(&self) -> &Meter {
+        &self.meter
     }
 
     fn last(&self, filter: &Filter, up_to: u64) -> Result<Option<u64>, Error> {
@@ -213,7 +239,8 @@ impl StreamStore for MemoryStore {
     }
 
     fn count(&self, filter: &Filter, range: RangeInclusive<u64>) -> Result<u64, Error> {
-        Ok(if range.is_empty() { 0 } else { self.count_in(filter, &range) })
+        let mut count = Count::after(range.start().saturating_sub(1));
+        self.count_up_to(filter, &mut count, *range.end(), PauseAt::NEVER).map(|()| count.messages)
     }
 
     fn search(&self, filter: &Filter, range: RangeInclusive<u64>, max: usize) -> Result<Matches, Error> {
@@ -235,8 +262,16 @@ impl StreamStore for MemoryStore {
         self.subjects.index().get(literal)
     }
 
-    fn for_each_subject(&self, filter: &Filter, visit: &mut dyn FnMut(&[u8], u64) -> bool) {
-        self.subjects.index().for_each(filter, &mut |_, literal, state| visit(literal, state.messages));
+    fn for_each_subject_from(
+        &self,
+        filter: &Filter,
+        start: &[u8],
+        budget: usize,
+        visit: &mut dyn FnMut(&[u8], u64) -> bool,
+    ) -> Option<Vec<u8>> {
+        let walked = self.subjects.index().for_each_subject_from(filter, start, budget, visit);
+        self.meter().charge(walked.examined);
+        walked.next
     }
 
     fn deleted(&self, from: u64, max: usize) -> Vec<RangeInclusive<u64>> {

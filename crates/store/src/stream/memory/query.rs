@@ -7,8 +7,10 @@ use std::ops::RangeInclusive;
 
 use super::MemoryStore;
 use super::page::Slot;
+use crate::stream::meter::PauseAt;
 use crate::stream::plan::{Plan, Request};
-use crate::stream::{EXAMINED_PER_MATCH, Filter, Matches, STEPS_PER_PLAN, SubjectId};
+use crate::stream::sums::Rules;
+use crate::stream::{Count, EXAMINED_PER_MATCH, Error, Filter, Matches, STEPS_PER_PLAN, SubjectId};
 
 /// The budget of the first turn, in messages or subjects.
 const FIRST_TURN: usize = 64;
@@ -48,35 +50,44 @@ impl MemoryStore {
     }
 
     /// The first match at or after `from`.
-    pub(super) fn next_sequence(&self, filter: &Filter, from: u64) -> Option<u64> {
-        let next = |id: SubjectId| self.subjects.next(id, from);
-        match self.scope(filter) {
-            Scope::All => self.pages.scan(from..=self.last_sequence).next().map(|(sequence, _)| sequence),
+    pub(super) fn next_sequence(
+        &self,
+        filter: &Filter,
+        from: &mut u64,
+        pause: PauseAt,
+    ) -> Result<Option<u64>, Error> {
+        let next = |id: SubjectId| self.subjects.next(id, *from);
+        Ok(match self.scope(filter) {
+            Scope::All => self.pages.scan(*from..=self.last_sequence).next().map(|(sequence, _)| sequence),
             Scope::One(id) => id.and_then(next),
             Scope::Some(ids) => ids.into_iter().filter_map(next).min(),
-            Scope::Matching(filter) => self.next_matching(filter, from),
-        }
+            Scope::Matching(filter) => self.next_matching(filter, from, pause)?,
+        })
     }
 
     /// Alternates between scanning and asking the planner, which lets a reader's calls share one plan.
-    fn next_matching(&self, filter: &Filter, mut from: u64) -> Option<u64> {
+    fn next_matching(&self, filter: &Filter, from: &mut u64, pause: PauseAt) -> Result<Option<u64>, Error> {
         let (last_sequence, mut turn) = (self.last_sequence, FIRST_TURN.max(filter.lookup_cost()));
         loop {
-            let mut scan = self.pages.scan(from..=last_sequence);
+            let mut scan = self.pages.scan(*from..=last_sequence);
             if let Some(found) = first_match(filter, scan.by_ref().take(turn)) {
-                return Some(found);
+                return Ok(Some(found));
             }
-            (from, _) = scan.next()?;
-            let budget_max = usize::try_from(last_sequence - from).unwrap_or(usize::MAX);
-            let request = Request { filter, through: from, last_sequence, scan_cost: turn, budget_max };
+            let Some((rest, _)) = scan.next() else { return Ok(None) };
+            *from = rest;
+            self.meter.charge(turn);
+            let budget_max = usize::try_from(last_sequence - rest).unwrap_or(usize::MAX);
+            let request = Request { filter, through: rest, last_sequence, scan_cost: turn, budget_max };
             let plan = self.planner.borrow_mut().plan(self.subjects.index(), request);
             turn = turn.saturating_mul(TURN_GROWTH);
             if let Some(plan) = plan.filter(|plan| plan.subjects_max() <= turn) {
-                match self.next_planned(&plan, from) {
-                    None => from = plan.through + 1,
-                    found => return found,
+                match self.next_planned(&plan, rest) {
+                    None => *from = plan.through + 1,
+                    found => return Ok(found),
                 }
             }
+            self.meter.check(pause)?;
+            turn = turn.min(self.meter.until(pause));
         }
     }
 
@@ -121,32 +132,70 @@ impl MemoryStore {
         }
     }
 
-    /// The number of matches in a range that is not empty.
-    pub(super) fn count_in(&self, filter: &Filter, range: &RangeInclusive<u64>) -> u64 {
-        let count = |id: SubjectId| self.subjects.count(id, range);
-        match self.scope(filter) {
-            Scope::All => self.count_all(range),
-            Scope::One(id) => id.map_or(0, count),
-            Scope::Some(ids) => ids.into_iter().map(count).sum(),
-            Scope::Matching(filter) => {
-                let messages = self.count_all(range);
-                let mut sum = 0;
-                let complete = messages >= filter.lookup_cost() as u64
-                    && self
-                        .subjects
-                        .index()
-                        .for_each_id_within(filter, messages as usize / 2, &mut |id, _| {
-                            sum += count(id);
-                            true
-                        })
-                        .is_some();
-                if complete {
-                    return sum;
-                }
-                let scan = self.pages.scan(range.clone());
-                scan.filter(|(_, slot)| filter.matches(slot.subject_bytes())).count() as u64
-            }
+    pub(super) fn count_up_to(
+        &self,
+        filter: &Filter,
+        count: &mut Count,
+        last: u64,
+        pause: PauseAt,
+    ) -> Result<(), Error> {
+        let range = count.through.saturating_add(1)..=last;
+        let of_subject = |id: SubjectId| self.subjects.count(id, &range);
+        let messages = match self.scope(filter) {
+            _ if range.is_empty() => 0,
+            Scope::All => self.count_all(&range),
+            Scope::One(id) => id.map_or(0, of_subject),
+            Scope::Some(ids) => ids.into_iter().map(of_subject).sum(),
+            Scope::Matching(filter) => match self.count_from_totals(filter, count, last, pause)? {
+                Some(messages) => messages,
+                None => self.count_pages(filter, count, last, pause).map(|()| 0)?,
+            },
+        };
+        count.complete(messages, last);
+        Ok(())
+    }
+
+    /// Counts subject by subject, if that is cheaper than a scan.
+    fn count_from_totals(
+        &self,
+        filter: &Filter,
+        count: &mut Count,
+        last: u64,
+        pause: PauseAt,
+    ) -> Result<Option<u64>, Error> {
+        let first = count.through + 1;
+        let messages = self.count_all(&(first..=last));
+        if count.needs_scan || messages < filter.lookup_cost() as u64 {
+            return Ok(None);
         }
+        // A sum that pauses has to include the messages that arrive meanwhile.
+        let end = if pause == PauseAt::NEVER { last } else { u64::MAX };
+        let inside = &|id, _| Some(self.subjects.count(id, &(first..=end)));
+        let rules = Rules { budget: messages as usize / 2, wants_all: false, inside };
+        let totals =
+            self.sums.advance((self.subjects.index(), &self.meter), (filter, count), &rules, pause)?;
+        let later = self
+            .pages
+            .scan(last..=end)
+            .filter(|(at, slot)| *at > last && filter.matches(slot.subject_bytes()));
+        Ok(totals.and_then(|own| own.after).map(|after| after - later.count() as u64))
+    }
+
+    fn count_pages(
+        &self,
+        filter: &Filter,
+        count: &mut Count,
+        last: u64,
+        pause: PauseAt,
+    ) -> Result<(), Error> {
+        count.needs_scan = true;
+        for (sequence, slot) in self.pages.scan(count.through + 1..=last) {
+            (count.messages, count.through) =
+                (count.messages + u64::from(filter.matches(slot.subject_bytes())), sequence);
+            self.meter.charge(1);
+            self.meter.check(pause)?;
+        }
+        Ok(())
     }
 
     /// The number of messages in a range. For a long one, it subtracts those outside.

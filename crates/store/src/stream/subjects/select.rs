@@ -31,20 +31,29 @@ struct Walk<'a> {
 /// Why a traversal ended early.
 enum Stop {
     Callback,
-    Budget,
+    /// With the first subject that it has not examined.
+    Budget(Vec<u8>),
+}
+
+/// How far a traversal got.
+#[derive(Debug)]
+pub(crate) struct Walked {
+    pub examined: usize,
+    /// Where it has to continue, if the budget ran out.
+    pub next: Option<Vec<u8>>,
 }
 
 impl Walk<'_> {
     /// Accounts for one subject, or for the signatures of one leaf, which take about as long.
     #[inline]
-    fn spend(&mut self) -> ControlFlow<Stop> {
+    fn spend(&mut self, name: impl FnOnce() -> Vec<u8>) -> ControlFlow<Stop> {
         work::count(Work::Subject);
         match self.budget.checked_sub(1) {
             Some(budget) => {
                 self.budget = budget;
                 ControlFlow::Continue(())
             }
-            None => ControlFlow::Break(Stop::Budget),
+            None => ControlFlow::Break(Stop::Budget(name())),
         }
     }
 
@@ -75,23 +84,58 @@ impl SubjectIndex {
         budget: usize,
         visit: &mut dyn FnMut(SubjectId, SubjectState) -> bool,
     ) -> Option<usize> {
+        let walked = self.for_each_id_from(filter, b"", budget, visit);
+        walked.next.is_none().then_some(walked.examined)
+    }
+
+    /// The same for the subjects from `start` on.
+    pub(crate) fn for_each_id_from(
+        &self,
+        filter: &Filter,
+        start: &[u8],
+        budget: usize,
+        visit: &mut dyn FnMut(SubjectId, SubjectState) -> bool,
+    ) -> Walked {
         let mut walk = Walk { visit, budget };
         let done = match filter {
-            Filter::All => self.walk_all(b"", &mut walk),
+            Filter::All => self.walk_all(b"", start, &mut walk),
             Filter::Any(patterns) => groups(&Range::sorted(patterns)).try_for_each(|group| {
                 let range = &group[0];
-                if range.is_literal {
-                    walk.spend()?;
+                if range.start < start && (range.is_literal || !start.starts_with(range.start)) {
+                    ControlFlow::Continue(())
+                } else if range.is_literal {
+                    walk.spend(|| range.start.to_vec())?;
                     self.id(range.start)
                         .map_or(ControlFlow::Continue(()), |id| walk.visit(id, self.state(id)))
                 } else if range.matches_all {
-                    self.walk_all(range.start, &mut walk)
+                    self.walk_all(range.start, start, &mut walk)
                 } else {
-                    self.walk_matching(group, patterns, &mut walk)
+                    self.walk_matching(group, patterns, start, &mut walk)
                 }
             }),
         };
-        (!matches!(done, ControlFlow::Break(Stop::Budget))).then(|| budget - walk.budget)
+        let next = if let ControlFlow::Break(Stop::Budget(next)) = done { Some(next) } else { None };
+        Walked { examined: budget - walk.budget, next }
+    }
+
+    /// See [`StreamStore::for_each_subject_from`](crate::stream::StreamStore::for_each_subject_from).
+    pub(crate) fn for_each_subject_from(
+        &self,
+        filter: &Filter,
+        start: &[u8],
+        budget: usize,
+        visit: &mut dyn FnMut(&[u8], u64) -> bool,
+    ) -> Walked {
+        let mut name = Vec::new();
+        self.for_each_id_from(filter, start, budget, &mut |id, state| {
+            visit(self.read_name(id, &mut name), state.messages)
+        })
+    }
+
+    fn copy_name(&self, id: SubjectId) -> Vec<u8> {
+        let mut name = Vec::new();
+        self.append_bytes(id, &mut name);
+        name
     }
 
     /// Calls `visit` with each subject from `start` on, in byte order, and its message count, until it
@@ -151,40 +195,41 @@ impl SubjectIndex {
         after(prefix).map_or_else(|| self.order.end(), |end| self.seek(&end))
     }
 
-    /// Visits every subject that starts with these whole tokens.
-    fn walk_all(&self, prefix: &[u8], walk: &mut Walk<'_>) -> ControlFlow<Stop> {
-        let slices = self.order.slices(self.seek(prefix), self.end_of(prefix));
+    /// Visits every subject that starts with these whole tokens, from `start` on.
+    fn walk_all(&self, prefix: &[u8], start: &[u8], walk: &mut Walk<'_>) -> ControlFlow<Stop> {
+        let slices = self.order.slices(self.seek(prefix.max(start)), self.end_of(prefix));
         for ids in slices.flat_map(|slice| slice.ids.chunks(PREFETCH)) {
             self.prefetch_ids(ids, false);
             for id in ids {
-                walk.spend()?;
+                walk.spend(|| self.copy_name(*id))?;
                 walk.visit(*id, self.state(*id))?;
             }
         }
         ControlFlow::Continue(())
     }
 
-    /// Visits every subject in a group of ranges that matches one of the patterns.
+    /// Visits every subject in a group of ranges that matches one of the patterns, from `start` on.
     fn walk_matching(
         &self,
         group: &[Range<'_>],
         patterns: &subject::Patterns,
+        start: &[u8],
         walk: &mut Walk<'_>,
     ) -> ControlFlow<Stop> {
         let (range, mut signatures) = (&group[0], Candidates::new(self, group));
-        let (mut position, end) = (self.seek(range.start), self.end_of(range.start));
+        let (mut position, end) = (self.seek(range.start.max(start)), self.end_of(range.start));
         let (mut name, mut candidates) = (Vec::new(), Vec::new());
         let (mut misses, mut misses_max) = (0, MISSES_MIN);
         while let Some(slice @ Slice { ids: [.., last], next, .. }) = self.order.slices(position, end).next()
         {
-            walk.spend()?;
+            walk.spend(|| self.copy_name(slice.ids[0]))?;
             (position, misses) = (next, misses + slice.ids.len());
             candidates.clear();
             candidates.extend(slice.pick(signatures.of(slice)));
             for ids in candidates.chunks(PREFETCH) {
                 self.prefetch_ids(ids, true);
                 for id in ids {
-                    walk.spend()?;
+                    walk.spend(|| self.copy_name(*id))?;
                     if patterns.matches(self.read_name(*id, &mut name)) {
                         misses = 0;
                         walk.visit(*id, self.state(*id))?;

@@ -8,6 +8,7 @@ mod divergence;
 mod holes;
 mod large_messages;
 mod leaders;
+mod long_work;
 mod problems;
 mod quarantine;
 mod queued_pulls;

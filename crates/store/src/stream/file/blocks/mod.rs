@@ -277,7 +277,7 @@ impl Blocks {
             block.index_loads.update(|loads| loads.saturating_add(1));
             self.needs_runs.update(|needs| needs || block.index_loads.get() >= INDEX_LOADS_MAX);
         }
-        self.meter.add_entries(block.meta.slots as usize);
+        self.meter.charge(block.meta.slots as usize);
         self.shared.cache().put(self.shared.key(number, Part::Index), Cached::Index(index.clone()));
         self.cursor.borrow_mut().index = Some((number, index.clone()));
         Ok(index)

@@ -12,7 +12,8 @@ use super::selector::{Selector, length};
 use crate::stream::file::blocks::list::End;
 use crate::stream::meter::PauseAt;
 use crate::stream::subjects::stale::{bound, is_stale};
-use crate::stream::{Count, Error, Filter};
+use crate::stream::sums::{Rules, Totals};
+use crate::stream::{Count, Error, Filter, SubjectState};
 
 /// The subject index may always be asked about this many subjects.
 const BUDGET_MIN: usize = 16;
@@ -20,16 +21,6 @@ const BUDGET_MIN: usize = 16;
 const RUN_SUBJECTS_PER_BLOCK: usize = 512;
 /// This limits the memory of a count.
 const RUN_SUBJECTS_MAX: usize = 16 << 10;
-
-/// Messages of the matching subjects, by their place relative to a range.
-#[derive(Debug, Default)]
-struct Totals {
-    all: u64,
-    /// Those known to be in the range.
-    inside: u64,
-    /// Whether the counters leave the place of any message open.
-    is_uncertain: bool,
-}
 
 impl Query<'_> {
     pub(crate) fn count_up_to(
@@ -40,13 +31,13 @@ impl Query<'_> {
         pause: PauseAt,
     ) -> Result<(), Error> {
         let range = count.through.saturating_add(1)..=self.last_sequence.min(last);
-        if !count.needs_blocks
-            && let Some(messages) = self.count_from_totals(filter, &range, pause)?
+        if !count.needs_scan
+            && let Some(messages) = self.count_from_totals(filter, count, &range, pause)?
         {
             count.complete(messages, last);
             return Ok(());
         }
-        count.needs_blocks = true;
+        count.needs_scan = true;
         self.count_blocks(filter, count, *range.end(), pause).map(|()| count.complete(0, last))
     }
 
@@ -54,6 +45,7 @@ impl Query<'_> {
     fn count_from_totals(
         &self,
         filter: &Filter,
+        count: &mut Count,
         range: &RangeInclusive<u64>,
         pause: PauseAt,
     ) -> Result<Option<u64>, Error> {
@@ -64,40 +56,32 @@ impl Query<'_> {
         if self.subjects.matches_all(filter) {
             return self.count_all(range).map(Some);
         }
-        let inside = self.blocks.positions(range).len();
-        let (outside, (first, last)) = (self.blocks.list.len() - inside, range.clone().into_inner());
-        match self.totals(filter, range, budget) {
-            Some(Totals { inside, is_uncertain: false, .. }) => Ok(Some(inside)),
-            // The total may change during a pause.
-            Some(Totals { all, .. })
-                if inside > outside.max(1) && (outside == 0 || pause == PauseAt::NEVER) =>
-            {
-                let (mut below, mut above) = (Count::after(0), Count::after(last));
+        // A sum that pauses has to include the messages that arrive meanwhile.
+        let (first, last) = (*range.start(), *range.end());
+        let summed = first..=if pause == PauseAt::NEVER { last } else { u64::MAX };
+        let inside = self.blocks.positions(&summed).len();
+        let outside = self.blocks.list.len() - inside;
+        // The blocks outside are counted without a pause, because the total may change during one.
+        let wants_all = inside > outside.max(1) && (outside == 0 || pause == PauseAt::NEVER);
+        let rules = Rules { budget, wants_all, inside: &|_, state| messages_inside(state, &summed) };
+        let sums = &self.caches.sums;
+        let Some(Totals { all, after }) =
+            sums.advance((self.subjects, &self.blocks.meter), (filter, count), &rules, pause)?
+        else {
+            return Ok(None);
+        };
+        let subtract = || {
+            let (mut below, mut above) = (Count::after(0), Count::after(last));
+            if after.is_none() {
                 self.count_blocks(filter, &mut below, first - 1, PauseAt::NEVER)?;
+            }
+            if last < self.last_sequence && (after.is_none() || last < *summed.end()) {
                 self.count_blocks(filter, &mut above, u64::MAX, PauseAt::NEVER)?;
-                Ok(Some(all - below.messages - above.messages))
             }
-            _ => Ok(None),
-        }
-    }
-
-    /// Sums the counters of the matching subjects, unless that exceeds the budget.
-    fn totals(&self, filter: &Filter, range: &RangeInclusive<u64>, budget: usize) -> Option<Totals> {
-        let mut totals = Totals::default();
-        let cost = self.subjects.for_each_id_within(filter, budget, &mut |_, state| {
-            let (first, last) = (bound(state.first), bound(state.last));
-            totals.all += state.messages;
-            if range.contains(&first) && range.contains(&last) {
-                totals.inside += state.messages;
-            } else if state.messages == 2 && !is_stale(state.first) && !is_stale(state.last) {
-                totals.inside += u64::from(range.contains(&first) || range.contains(&last));
-            } else {
-                totals.is_uncertain |= first <= *range.end() && *range.start() <= last;
-            }
-            true
-        });
-        self.blocks.meter.add_entries(cost.unwrap_or(budget));
-        cost.map(|_| totals)
+            Ok(Some(after.unwrap_or(all).saturating_sub(below.messages + above.messages)))
+        };
+        // A cold read would repeat all steps of the sum.
+        if count.examined > 0 { self.blocks.waiting(subtract) } else { subtract() }
     }
 
     /// Only the blocks at the two ends can lie partly outside the range.
@@ -139,5 +123,17 @@ impl Query<'_> {
             (count.messages, count.through) = (count.messages + messages, through.min(last));
         }
         Ok(())
+    }
+}
+
+/// The messages of a subject in a range, if its counters tell.
+fn messages_inside(state: SubjectState, range: &RangeInclusive<u64>) -> Option<u64> {
+    let (first, last) = (bound(state.first), bound(state.last));
+    if range.contains(&first) && range.contains(&last) {
+        Some(state.messages)
+    } else if state.messages == 2 && !is_stale(state.first) && !is_stale(state.last) {
+        Some(u64::from(range.contains(&first) || range.contains(&last)))
+    } else {
+        (first > *range.end() || last < *range.start()).then_some(0)
     }
 }

@@ -178,7 +178,7 @@ impl<'a> Lookup<'a> {
             return Ok(None);
         }
         let Some(names) = self.names() else { return Ok(None) };
-        blocks.meter.add_entries(names.len());
+        blocks.meter.charge(names.len());
         let subjects = blocks.read_run(run, names.len() > 1, |pages| find_subjects(run, pages, names))?;
         Ok(subjects.map(|all| (all.iter().map(|(subject, _)| subject.state.messages).sum(), last)))
     }
@@ -197,7 +197,7 @@ impl<'a> Lookup<'a> {
             return Ok(Some(Arc::clone(window)));
         }
         let Some(names) = self.names() else { return Ok(None) };
-        blocks.meter.add_entries(WINDOW_BLOCKS as usize + names.len());
+        blocks.meter.charge(WINDOW_BLOCKS as usize + names.len());
         let window = blocks.read_run(run, names.len() > 1, |pages| {
             let subjects = match subjects {
                 Some(subjects) => subjects,
@@ -287,7 +287,7 @@ fn read_window(
             None => cursor.insert(Cursor::new(pages, run.postings, &key)?),
         };
         postings::decode(number, cursor.find(pages, &key)?.unwrap_or_default(), |posting| {
-            blocks.meter.add_entries(1);
+            blocks.meter.charge(1);
             let at = (posting.block % WINDOW_BLOCKS) as usize;
             present[at].into_iter().for_each(|block| hits[at].add(run, block, posting, *id));
         })?;

@@ -16,6 +16,7 @@ use self::lookup::Windows;
 use crate::stream::SubjectIndex;
 use crate::stream::file::blocks::Blocks;
 use crate::stream::plan::Planner;
+use crate::stream::sums::Sums;
 
 /// The parts of a store that a query reads.
 #[derive(Debug, Clone, Copy)]
@@ -32,5 +33,6 @@ pub(crate) struct Caches {
     pub planner: RefCell<Planner>,
     /// The sequence to which a subject's stale first bound was last resolved. It stays the first until it is removed.
     pub resolved_first: Cell<Option<u64>>,
+    pub sums: Sums,
     windows: RefCell<Windows>,
 }

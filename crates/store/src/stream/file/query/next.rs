@@ -113,7 +113,7 @@ impl Query<'_> {
                     (has_room, rest.start) = (known.push(index.sequence(slot)), slot + 1);
                 }
                 let end = if has_room { slots.end } else { rest.start };
-                self.blocks.meter.add_entries(selection.scan_cost(slots.start..end));
+                self.blocks.meter.charge(selection.scan_cost(slots.start..end));
                 has_room
             }
         };

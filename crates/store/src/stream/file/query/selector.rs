@@ -68,11 +68,7 @@ impl Found<'_> {
             Self::Known(points) => end.take(points.iter()).map(|(sequence, _)| *sequence),
             Self::Selected(Selected { index, selection, slots, .. }) => {
                 let found = selection.find(&blocks.list[at], index, slots.clone(), end);
-                blocks.meter.add_entries(if found.is_some() {
-                    0
-                } else {
-                    selection.scan_cost(slots.clone())
-                });
+                blocks.meter.charge(if found.is_some() { 0 } else { selection.scan_cost(slots.clone()) });
                 found
             }
         }
@@ -148,7 +144,7 @@ impl<'a> Selector<'a> {
             None => match self.select(at)? {
                 Found::Known(points) => points.len() as u64,
                 Found::Selected(Selected { index, selection, slots, .. }) => {
-                    blocks.meter.add_entries(selection.scan_cost(slots.clone()));
+                    blocks.meter.charge(selection.scan_cost(slots.clone()));
                     selection.count(block, &index, slots)
                 }
             },
@@ -178,7 +174,7 @@ impl<'a> Selector<'a> {
                 .make(filter, block, &index, plan.as_deref(), slots.len())
                 .unwrap_or_else(|| (Selection::lazy(filter), 0)),
         };
-        blocks.meter.add_entries(cost);
+        blocks.meter.charge(cost);
         Ok(Found::Selected(Selected { index, selection, slots, cost }))
     }
 

@@ -70,7 +70,7 @@ impl Prefix {
                 None => self.tally.insert(Tally::new(scope)?),
             };
             while let Some(entries) = tally.advance(scope, &mut add)? {
-                blocks.meter.add_entries(entries + SUBJECT_COST);
+                blocks.meter.charge(entries + SUBJECT_COST);
                 if blocks.meter.has_reached(pause) {
                     return Ok(false);
                 }

@@ -26,7 +26,7 @@ use crate::stream::file::format::chunk::Compression;
 use crate::stream::file::query::{Caches, Query};
 use crate::stream::file::recovery::{self, Opened};
 use crate::stream::file::runs::prefix::Prefix;
-use crate::stream::meter::PauseAt;
+use crate::stream::meter::{Meter, PauseAt};
 use crate::stream::subjects::SubjectIndex;
 use crate::stream::{
     Append, CheckpointDone, CheckpointJob, Count, Damage, Dropped, Error, Expiry, Filter, Lookahead, Matches,
@@ -247,6 +247,7 @@ impl StreamStore for FileStore {
             self.first.set(Some((sequence, Some(timestamp))));
         }
         self.subjects.append(subject, sequence);
+        self.caches.sums.note(subject, sequence, 1);
         if let Expiry::At(time) = expiry {
             self.expiries.insert((time, sequence));
         }
@@ -295,12 +296,9 @@ impl StreamStore for FileStore {
         self.query().count_up_to(filter, count, last, self.blocks.meter.after_step())
     }
 
-    fn begin_step(&self, is_limited: bool) {
-        self.blocks.meter.begin_step(is_limited);
-    }
-
-    fn is_step_spent(&self) -> bool {
-        self.blocks.meter.is_step_spent()
+    #[inline]
+    fn meter(&self) -> &Meter {
+        &self.blocks.meter
     }
 
     fn set_may_wait(&self, may_wait: bool) {
@@ -348,8 +346,16 @@ impl StreamStore for FileStore {
             .map(|state| self.blocks.waiting(|| self.query().exact_state(literal, state)))
     }
 
-    fn for_each_subject(&self, filter: &Filter, visit: &mut dyn FnMut(&[u8], u64) -> bool) {
-        self.subjects.for_each(filter, &mut |_, name, state| visit(name, state.messages));
+    fn for_each_subject_from(
+        &self,
+        filter: &Filter,
+        start: &[u8],
+        budget: usize,
+        visit: &mut dyn FnMut(&[u8], u64) -> bool,
+    ) -> Option<Vec<u8>> {
+        let walked = self.subjects.for_each_subject_from(filter, start, budget, visit);
+        self.meter().charge(walked.examined);
+        walked.next
     }
 
     fn deleted(&self, from: u64, max: usize) -> Vec<RangeInclusive<u64>> {

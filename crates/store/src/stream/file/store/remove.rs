@@ -57,6 +57,7 @@ impl FileStore {
         if let Some(subject) = &deleted.subject {
             let is_known_first = self.caches.resolved_first.get() == Some(deleted.sequence);
             counters::remove(&mut self.subjects, subject, deleted.sequence, is_known_first);
+            self.caches.sums.note(subject, deleted.sequence, -1);
             // Retention removes every subject from the first block, whose run is therefore counted whole.
             if at > 0 && block.member().is_some() {
                 self.blocks.changed_subjects.insert(subject, deleted.sequence);
@@ -161,6 +162,7 @@ impl FileStore {
             self.messages -= u64::from(block.live);
             self.bytes -= block.live_bytes;
         }
+        self.caches.sums.clear();
         self.first.set(None);
     }
 
