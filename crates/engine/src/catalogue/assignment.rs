@@ -212,9 +212,10 @@ impl Assignment {
         next
     }
 
-    /// Returns to the servers from before a move or scale, if one is in progress.
-    pub(crate) fn revert(&self) -> Option<Self> {
-        Some(Self { origin: None, ..self.retarget(&self.origin.as_ref()?.nodes) })
+    /// Returns to the servers from before a move or scale, if one is in progress. `successor` gives the present store of each.
+    pub(crate) fn revert(&self, successor: impl Fn(NodeId) -> NodeId) -> Option<Self> {
+        let nodes = Vec::from_iter(self.origin.as_ref()?.nodes.iter().copied().map(successor));
+        Some(Self { origin: None, ..self.retarget(&nodes) })
     }
 
     /// Retires the replica on `old` and starts one with a new id on `new`, which may be the same server.

@@ -197,6 +197,13 @@ impl Servers {
         self.get(node).is_some_and(|server| server.state == ServerState::Replaced)
     }
 
+    /// The store that has this one's place now. That is itself, unless it was replaced.
+    pub(crate) fn successor(&self, node: NodeId) -> NodeId {
+        let replaced = self.get(node).filter(|server| server.state == ServerState::Replaced);
+        let namesake = |old: &Server| self.active().find(|server| server.profile.name == old.profile.name);
+        replaced.and_then(namesake).map_or(node, |server| server.node)
+    }
+
     /// Whether the server has taken the name of an older store, which may yet return.
     pub(crate) fn is_replacement(&self, server: &Server) -> bool {
         let mut older = self.iter().filter(|other| other.node < server.node);

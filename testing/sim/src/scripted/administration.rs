@@ -390,3 +390,41 @@ fn only_the_servers_in_a_consumers_info_are_its_peers() {
         |server| bed.api(0, ACCOUNT, "CONSUMER.PEER.REMOVE.S.C", peer(server))["error"]["err_code"].take();
     assert_eq!([0, 1, 2].map(remove), [10075, 10040, 10075]);
 }
+
+#[test]
+fn a_cancelled_scale_returns_to_the_store_that_has_replaced_one_of_its_servers() {
+    for does_return in [false, true] {
+        let mut bed = Testbed::new(5);
+        let mut config = bed.create_stream("S", 3, json!({}));
+        let ticket = bed.publish(0, "S", 10);
+        bed.wait(ticket);
+        let (before, leaders) = (holders(&mut bed, "S"), [bed.leader("S"), bed.meta_leader(0)]);
+        let victim = *before.iter().find(|server| !leaders.contains(&Some(**server))).unwrap();
+        let via = leaders[0].unwrap();
+        // The new replica cannot catch up, so the scale stays in progress.
+        let until = bed.now() + 20 * SECOND;
+        for server in (0..5).filter(|server| !before.contains(server)) {
+            bed.cluster.servers[server].process.as_mut().unwrap().shards_blocked_until = until;
+        }
+        config["num_replicas"] = 4.into();
+        bed.send_api(via, ACCOUNT, "STREAM.UPDATE.S", &config);
+        bed.run_for(SECOND / 2);
+        let volume = bed.wipe(victim);
+        bed.start(victim);
+        bed.run_for(SECOND);
+        config["num_replicas"] = 3.into();
+        bed.send_api(via, ACCOUNT, "STREAM.UPDATE.S", &config);
+        bed.run_for(SECOND / 2);
+        if does_return {
+            bed.kill(victim);
+            bed.cluster.servers[victim].disk = volume;
+            bed.start(victim);
+        }
+        bed.run_for(40 * SECOND);
+        let replicas = bed.replicas("S");
+        assert_eq!(Vec::from_iter(replicas.keys().copied()), before, "returns: {does_return}");
+        let peers = &bed.api(via, ACCOUNT, "STREAM.INFO.S", "")["cluster"]["replicas"];
+        let is_current = Vec::from_iter(peers.as_array().unwrap().iter().map(|peer| peer["current"] == true));
+        assert_eq!(is_current, [true; 2], "returns: {does_return}; {peers}");
+    }
+}

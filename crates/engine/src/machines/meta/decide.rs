@@ -15,6 +15,7 @@ use multiraft::NodeId;
 
 use crate::catalogue::{
     self, Asset, Assignment, Catalogue, Command, Durables, FIRST_NODE, Origin, Rescue, Server, ServerState,
+    Servers,
 };
 use crate::directory::AccountEntry;
 use crate::peer::cluster::{ClusterView, peer_id};
@@ -197,7 +198,9 @@ impl Planner<'_> {
             StreamChange::EvacuatePeer(peer) => self.evacuate_peer(existing?, &peer),
             StreamChange::RemovePeer(peer) => self.remove_peer(existing?, &peer),
             StreamChange::Move(wanted) => self.move_stream(existing?, wanted),
-            StreamChange::CancelMove => cancel_move(&self.without_destination(existing?)),
+            StreamChange::CancelMove => {
+                cancel_move(&self.without_destination(existing?), &self.catalogue.servers)
+            }
             StreamChange::Rescue => self.rescue_stream(existing?),
         }
     }
@@ -332,7 +335,7 @@ impl Planner<'_> {
         let (mut config, has_new_tags) = (StreamConfig::clone(&asset.config), !wanted.tags.is_empty());
         config.placement.get_or_insert_default().tags.extend_from_slice(&wanted.tags);
         let named = (!wanted.server.is_empty()).then(|| self.active_server(&wanted.server)).transpose()?;
-        let asset = &without_automatic_move(asset, named);
+        let asset = &without_automatic_move(asset, named, &self.catalogue.servers);
         // Without a server name, a replica that lacks the tags goes first.
         let has_tags = |node: &NodeId| {
             let server = self.catalogue.servers.get(*node);
@@ -380,17 +383,18 @@ impl Planner<'_> {
 }
 
 /// The stream as a request sees it that overrides rebalancing, unless the request names the new server.
-fn without_automatic_move(asset: &Arc<Asset>, named: Option<NodeId>) -> Arc<Asset> {
+fn without_automatic_move(asset: &Arc<Asset>, named: Option<NodeId>, servers: &Servers) -> Arc<Asset> {
     let is_overridden = asset.assignment.automatic_move().is_some_and(|(_, to)| named != Some(to));
-    match asset.assignment.revert().filter(|_| is_overridden) {
+    match asset.assignment.revert(|node| servers.successor(node)).filter(|_| is_overridden) {
         Some(assignment) => Arc::new(Asset { assignment: assignment.into(), ..Asset::clone(asset) }),
         None => Arc::clone(asset),
     }
 }
 
-pub(super) fn cancel_move(asset: &Arc<Asset>) -> Result<Decision, ApiError> {
+pub(super) fn cancel_move(asset: &Arc<Asset>, servers: &Servers) -> Result<Decision, ApiError> {
     let origin = asset.assignment.origin.clone().ok_or(ErrorCode::STREAM_RECONFIGURE_NOT_IN_PROGRESS)?;
     let Origin { nodes, num_replicas, placement, is_automatic, .. } = *origin;
+    let nodes = Vec::from_iter(nodes.into_iter().map(|node| servers.successor(node)));
     let config = Arc::new(StreamConfig { num_replicas, placement, ..StreamConfig::clone(&asset.config) });
     let reverted = Arc::new(Asset { config: Arc::clone(&config), ..Asset::clone(asset) });
     let mut next = Assignment { origin: None, ..asset.assignment.retarget(&nodes) };

@@ -96,7 +96,8 @@ fn cancel_lost_moves(leader: &mut Leader, cx: &mut Context, meta: &mut MetaGroup
             asset.config.name,
             cx.shared.cluster.load().server_name(node)
         );
-        leader.execute(cx, meta, cancel_move(&asset), None, Box::new(|_, _| {}));
+        let decision = cancel_move(&asset, &leader.overlay().servers);
+        leader.execute(cx, meta, decision, None, Box::new(|_, _| {}));
     }
 }
 
@@ -105,8 +106,9 @@ pub(super) fn cancel_automatic_moves(leader: &mut Leader, meta: &mut MetaGroup, 
     let is_affected =
         |asset: &&Arc<Asset>| asset.assignment.automatic_move().is_some_and(|(_, own)| own == to);
     let affected = leader.overlay().all().filter(is_affected);
+    let successor = |node| leader.overlay().servers.successor(node);
     for command in
-        Vec::from_iter(affected.filter_map(|asset| Some(assign(asset, asset.assignment.revert()?))))
+        Vec::from_iter(affected.filter_map(|asset| Some(assign(asset, asset.assignment.revert(successor)?))))
     {
         leader.propose(meta, command);
     }

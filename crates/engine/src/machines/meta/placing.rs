@@ -218,7 +218,7 @@ impl Planner<'_> {
         if scaled_from.is_some_and(|origin| {
             (origin.num_replicas, &origin.placement) == (config.num_replicas, &config.placement)
         }) {
-            return Ok(assignment.revert());
+            return Ok(assignment.revert(|node| self.catalogue.servers.successor(node)));
         }
         // A scale may also have removed the placement.
         let is_moving = origin.map(|origin| origin.placement != old.placement && scaled_from.is_none());

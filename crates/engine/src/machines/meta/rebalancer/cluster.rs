@@ -140,7 +140,8 @@ impl ClusterDriver {
             return None;
         };
         let is_full = facts.planner.lacks_disk(&asset.config, current.to);
-        let reverted = is_full.then(|| asset.assignment.revert())??;
+        let reverted = is_full
+            .then(|| asset.assignment.revert(|node| facts.planner.catalogue.servers.successor(node)))??;
         tracing::warn!(
             "JetStream stream '{} > {}' stays on its servers, because the disk of server {:?} is full",
             asset.account,
