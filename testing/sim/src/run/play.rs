@@ -135,6 +135,8 @@ impl Run {
         }
         self.note("growth from one server", 0);
         self.round.allows_loss = false;
+        // A new cluster begins with the highest version that its servers support.
+        self.may_be_finalized |= self.cluster.servers[0].supported_version > self.version;
         self.grow_to(self.final_size)
     }
 
