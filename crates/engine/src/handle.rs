@@ -324,6 +324,11 @@ impl Engine {
         self.backup_status.read(self.shared.host.now().monotonic)
     }
 
+    /// The blocks that are missing from subject indexes because the volume is short of space.
+    pub fn unindexed_blocks(&self) -> u64 {
+        self.shared.storage.space.unindexed_blocks()
+    }
+
     /// How the working memory is used.
     pub fn working_memory(&self) -> api::monitor::WorkingMemory {
         let waiting = &self.shared.usage.waiting;

@@ -186,6 +186,11 @@ pub(super) fn show(text: &mut Exposition, reporter: &Reporter, wanted: Detail) {
             "1 if a JetStream shard did not answer this scrape in time",
             silent,
         );
+        text.gauge(
+            "myelin_jetstream_unindexed_blocks",
+            "Blocks that subject indexes lack because the volume is short of space",
+            engine.unindexed_blocks() as f64,
+        );
         own(text, engine, (detail, wanted));
         super::replication::show(text, engine);
         super::backup::show(text, engine);

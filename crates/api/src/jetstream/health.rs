@@ -53,6 +53,8 @@ policy! {
         NearlyFull = "NearlyFull",
         /// A stream has recently rejected publishes for another reason.
         Rejecting = "Rejecting",
+        /// The volume of a stream's leader has no space for its subject index.
+        Unindexed = "Unindexed",
         /// A replica's server is offline.
         ReplicaOffline = "ReplicaOffline",
         /// A replica lacks entries.

@@ -58,6 +58,13 @@ pub(super) fn of_stream(ctx: &Context<'_>, unlogged: Option<&Notes>) -> StreamHe
             format!("Jobs on {subject} match no consumer's filter, and stay in the work queue: {count}.");
         health.problems.push(problem(ctx, Severity::Warning, Kind::NoReaders, detail));
     }
+    if let blocks @ 1.. = ctx.state.store.blocks_awaiting_space() {
+        let detail = format!(
+            "Its leader's volume has no space to index {blocks} blocks, which slows updates and filtered reads. Grow the \
+             volume, or remove messages."
+        );
+        health.problems.push(problem(ctx, Severity::Warning, Kind::Unindexed, detail));
+    }
     health
 }
 

@@ -137,3 +137,35 @@ fn a_stuck_mirror_and_a_lost_volume_are_problems_and_a_departed_watcher_is_none(
         ["critical MessagesLost ALONE", "warning Rejecting COPY", "info NoReaders S"]
     );
 }
+
+#[test]
+fn a_stream_that_has_no_space_for_its_index_is_reported_until_the_volume_grows() {
+    const SEGMENT: usize = 256 << 10;
+    let mut bed = Testbed::with(1, 1, |config, _| {
+        (config.wal.segment_bytes, config.block_bytes) = (SEGMENT as u64, 4096)
+    });
+    bed.create_stream("S", 1, json!({}));
+    let has_runs = |bed: &Testbed| {
+        bed.cluster.servers[0]
+            .disk
+            .files()
+            .iter()
+            .any(|file| file.extension().is_some_and(|end| end == "run"))
+    };
+    for (free, is_indexed) in [(9 * SEGMENT / 2, false), (7 * SEGMENT, true)] {
+        bed.leave_free(0, free);
+        for _ in 0..20 {
+            let ticket = bed.publish(0, "S", 3000);
+            assert!(bed.wait(ticket)["seq"].is_u64());
+            bed.run_for(SECOND / 2);
+        }
+        // A clean stop takes a checkpoint, which writes the indexes of the blocks.
+        bed.stop(0);
+        bed.leave_free(0, free);
+        bed.start(0);
+        bed.run_for(10 * SECOND);
+        let expected: &[&str] = if is_indexed { &[] } else { &["warning Unindexed S"] };
+        assert_eq!(problems(&mut bed), expected);
+        assert_eq!((has_runs(&bed), bed.engine(0).unindexed_blocks() == 0), (is_indexed, is_indexed));
+    }
+}

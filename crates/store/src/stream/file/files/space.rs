@@ -24,6 +24,7 @@ pub struct Space {
     free: AtomicU64,
     floor: AtomicU64,
     leased: AtomicU64,
+    unindexed_blocks: AtomicU64,
 }
 
 /// Space for the output of a job. The job measures the volume again before it drops this.
@@ -42,7 +43,7 @@ impl Drop for Lease {
 /// It has no limit until it is measured.
 impl Default for Space {
     fn default() -> Self {
-        Self { free: u64::MAX.into(), floor: 0.into(), leased: 0.into() }
+        Self { free: u64::MAX.into(), floor: 0.into(), leased: 0.into(), unindexed_blocks: 0.into() }
     }
 }
 
@@ -59,6 +60,19 @@ impl Space {
     /// Sets the free bytes that messages and the WAL need.
     pub fn set_floor(&self, bytes: u64) {
         self.floor.store(bytes, Relaxed);
+    }
+
+    /// The blocks of all streams whose first run has found no space.
+    pub fn unindexed_blocks(&self) -> u64 {
+        self.unindexed_blocks.load(Relaxed)
+    }
+
+    /// Changes one stream's part of that number, which it keeps in `own`.
+    #[inline]
+    pub(crate) fn set_unindexed_blocks(&self, own: &mut u64, blocks: u64) {
+        if *own != blocks {
+            self.unindexed_blocks.fetch_add(blocks.wrapping_sub(std::mem::replace(own, blocks)), Relaxed);
+        }
     }
 
     /// The bytes that runs have to free, if the volume is below the floor. A stream then has room for another floor of messages.

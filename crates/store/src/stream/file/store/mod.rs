@@ -62,6 +62,8 @@ pub struct FileStore {
     prefix: Option<Box<Prefix>>,
     checkpoints: Checkpoints,
     bookmarks: Bookmarks,
+    /// Its part of the volume's unindexed blocks.
+    unindexed_blocks: u64,
     failed: Option<String>,
 }
 
@@ -87,6 +89,7 @@ impl FileStore {
             prefix: None,
             checkpoints,
             bookmarks: Bookmarks::default(),
+            unindexed_blocks: 0,
             failed: None,
         };
         store.assert_invariants();
@@ -145,6 +148,12 @@ impl FileStore {
     fn time_of(&self, sequence: u64) -> Result<Option<Timestamp>, Error> {
         let Some((at, layout, slot)) = self.blocks.locate(sequence)? else { return Ok(None) };
         Ok(self.blocks.record(at, &layout, slot)?.map(|(_, parts)| parts.timestamp))
+    }
+}
+
+impl Drop for FileStore {
+    fn drop(&mut self) {
+        self.blocks.shared.options.space.set_unindexed_blocks(&mut self.unindexed_blocks, 0);
     }
 }
 
@@ -443,6 +452,8 @@ impl StreamStore for FileStore {
 
     fn allow_indexing(&mut self) {
         self.checkpoints.runs.allow(&self.blocks, &self.subjects);
+        let blocks = self.blocks_awaiting_space();
+        self.blocks.shared.options.space.set_unindexed_blocks(&mut self.unindexed_blocks, blocks);
     }
 
     fn is_indexing(&self) -> bool {
