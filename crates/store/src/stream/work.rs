@@ -11,10 +11,12 @@ pub enum Work {
     BlockIndex,
     /// An entry of an index was decoded, or a consumer was called.
     Entry,
+    /// A run was written from several others.
+    RunMerge,
 }
 
 thread_local! {
-    static COUNTS: [Cell<usize>; 3] = const { [const { Cell::new(0) }; 3] };
+    static COUNTS: [Cell<usize>; 4] = const { [const { Cell::new(0) }; 4] };
 }
 
 /// Counts one unit on this thread.
@@ -43,6 +45,11 @@ pub(super) fn visit_block() {
     BLOCK_VISITS.with(|visits| visits.update(|count| count + 1));
 }
 
+/// The units of one kind that this thread has counted.
+pub fn total_of(work: Work) -> u64 {
+    COUNTS.with(|counts| counts[work as usize].get() as u64)
+}
+
 /// All units that this thread has counted.
 pub fn total() -> u64 {
     COUNTS.with(|counts| counts.iter().map(|count| count.get() as u64).sum())
@@ -51,5 +58,5 @@ pub fn total() -> u64 {
 /// Returns this thread's subjects and block indexes since the last call.
 #[cfg(test)]
 pub(super) fn take() -> [usize; 2] {
-    COUNTS.with(|[subjects, indexes, _]| [subjects.take(), indexes.take()])
+    COUNTS.with(|[subjects, indexes, ..]| [subjects.take(), indexes.take()])
 }

@@ -30,6 +30,8 @@ mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use store::stream::work::{self, Work};
+
 use crate::marks::{self, Mark};
 use crate::plant::Plant;
 use crate::rule::{Rule, Violation, catch_panic};
@@ -94,7 +96,9 @@ impl Script {
     pub fn run(&self, plant: Option<Plant>) -> Outcome {
         let mut run = Run::prepare(self, plant);
         marks::take();
+        let merges = work::total_of(Work::RunMerge);
         let result = catch_panic(|| run.execute(self));
+        run.counts.insert("merges of index runs", work::total_of(Work::RunMerge) - merges);
         run.counts
             .extend([("acknowledged publishes", run.clients.acknowledged), ("events", run.cluster.events)]);
         run.counts.insert("deliveries in key order", run.clients.key_successors);

@@ -15,6 +15,7 @@ use crate::stream::file::files::run::{self, Member, Run};
 use crate::stream::file::files::shared::Shared;
 use crate::stream::file::files::space::{Lease, Output, Space};
 use crate::stream::file::format::meta::BlockMeta;
+use crate::stream::work::{self, Work};
 
 /// A stream with fewer blocks, like most work queues, gets no run while the cache holds its indexes.
 const BLOCKS_MIN: usize = 8;
@@ -251,6 +252,7 @@ impl Runs {
         }
         for (merge, run) in work.done {
             let run = Arc::new(run);
+            work::add(Work::RunMerge, usize::from(merge.sources.len() > 1));
             for ((covered, input), place) in run.blocks.iter().zip(&merge.inputs).zip(0..) {
                 let Some(at) = blocks.list.position_of(covered.number) else { continue };
                 // A source is discarded when one of its blocks turns out to be damaged.
