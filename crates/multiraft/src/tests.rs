@@ -531,13 +531,7 @@ fn an_election_does_not_time_out_while_the_vote_waits_for_the_disk() {
     assert_eq!(node.status(GROUP).unwrap().role, Role::Leader);
 }
 
-#[test]
-fn a_transfer_outlasts_the_sync_of_the_commit_index() {
-    let mut node = elect(node(Start { durable_commit: true, ..trio() }));
-    node.propose(GROUP, "x".into()).unwrap();
-    assert!(node.transfer(GROUP, Some(PEER)));
-    settle(&mut node);
-    deliver(&mut node, &ack(2));
+fn assert_transfers_after_a_slow_sync(mut node: Node) {
     let write = poll(&mut node);
     for _ in 0..50 {
         for from in [PEER, PeerId(3)] {
@@ -551,18 +545,19 @@ fn a_transfer_outlasts_the_sync_of_the_commit_index() {
 }
 
 #[test]
+fn a_transfer_outlasts_the_sync_of_the_commit_index() {
+    let mut node = elect(node(Start { durable_commit: true, ..trio() }));
+    node.propose(GROUP, "x".into()).unwrap();
+    assert!(node.transfer(GROUP, Some(PEER)));
+    settle(&mut node);
+    deliver(&mut node, &ack(2));
+    assert_transfers_after_a_slow_sync(node);
+}
+
+#[test]
 fn a_transfer_outlasts_the_sync_of_a_slow_leader() {
     let mut node = leader();
     node.propose(GROUP, "x".into()).unwrap();
     assert!(node.transfer(GROUP, Some(PEER)));
-    let write = poll(&mut node);
-    for _ in 0..50 {
-        for from in [PEER, PeerId(3)] {
-            deliver(&mut node, &Message { from, ..ack(2) });
-        }
-        node.tick();
-        poll(&mut node);
-    }
-    confirm(&mut node, &write);
-    assert!(kinds(&sent_to_peer(&settle(&mut node))).contains(&Kind::TimeoutNow));
+    assert_transfers_after_a_slow_sync(node);
 }
