@@ -14,7 +14,7 @@ use store::stream::{Error as StoreError, StreamStore};
 
 use super::definition::Definition;
 use super::listing::Listing;
-use super::progress::{Cause, DeadLetterLog, InitialValues, Pending, Position, State, clean};
+use super::progress::{Cause, DeadLetterLog, Pending, Position, State, clean};
 use super::replays::{ALIAS, Replays};
 use super::settings::Settings;
 use crate::snapshot::document::{
@@ -178,11 +178,9 @@ pub(crate) fn restore_initial_values(
     if definition.config.deliver_policy != DeliverPolicy::LastPerSubject || next > up_to {
         return Ok(());
     }
-    let (mut listing, mut allowance) = (Listing::new(&definition.settings.filter, next..=up_to), u64::MAX);
-    listing.step(store, &mut allowance)?;
-    let (sequences, up_to) = listing.finish();
-    state.initial =
-        (!sequences.is_empty()).then(|| Box::new(InitialValues { sequences: sequences.into(), up_to }));
+    let mut listing = Listing::new(&definition.settings.filter, next..=up_to);
+    listing.complete(store)?;
+    state.initial = listing.initial_values(up_to).map(Box::new);
     Ok(())
 }
 

@@ -13,6 +13,7 @@ use super::definition::Definition;
 use super::exhausted::Exhausted;
 use super::progress::{DeadLetterLog, InitialValues, Pending, Position, State};
 use super::replays::Replays;
+use super::sequence_set::SequenceSet;
 
 /// The version of a state without dead letters.
 const VERSION: u8 = 1;
@@ -45,21 +46,21 @@ pub enum StateError {
 fn put_ascending(out: &mut Vec<u8>, count: usize, numbers: impl Iterator<Item = u64>) {
     out.put_varint(count as u64);
     let mut previous = 0;
-    for number in numbers {
-        out.put_varint(number - previous);
-        previous = number;
+    numbers.for_each(|number| out.put_varint(number - std::mem::replace(&mut previous, number)));
+}
+
+fn visit_ascending(reader: &mut Reader<'_>, mut visit: impl FnMut(u64)) -> Option<()> {
+    let mut previous = 0u64;
+    for _ in 0..reader.count(1).ok()? {
+        previous = previous.checked_add(reader.varint().ok()?)?;
+        visit(previous);
     }
+    Some(())
 }
 
 fn ascending(reader: &mut Reader<'_>) -> Option<Vec<u64>> {
-    let count = reader.count(1).ok()?;
-    let mut previous = 0u64;
-    let mut numbers = Vec::with_capacity(count);
-    for _ in 0..count {
-        previous = previous.checked_add(reader.varint().ok()?)?;
-        numbers.push(previous);
-    }
-    Some(numbers)
+    let mut numbers = Vec::new();
+    visit_ascending(reader, |number| numbers.push(number)).map(|()| numbers)
 }
 
 fn dead_letters(reader: &mut Reader<'_>, version: u8) -> Option<DeadLetterLog> {
@@ -147,7 +148,11 @@ impl State {
         let unapplied: BTreeSet<u64> = ascending(reader)?.into_iter().collect();
         let initial = match reader.varint().ok()? {
             0 => None,
-            up_to => Some(Box::new(InitialValues { sequences: ascending(reader)?.into(), up_to })),
+            up_to => {
+                let mut sequences = SequenceSet::default();
+                visit_ascending(reader, |sequence| sequences.insert(sequence))?;
+                Some(Box::new(InitialValues { sequences, up_to }))
+            }
         };
         let dead_letters = if version >= VERSION_DEAD_LETTERS {
             Some(Box::new(dead_letters(reader, version)?))

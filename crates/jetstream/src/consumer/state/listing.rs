@@ -1,14 +1,17 @@
 //! Lists the last message of each subject in steps, for the deliver policy `last_per_subject`.
 //!
-//! Each step walks a part of the subject index and sorts what it finds. Further steps merge those runs. The result
-//! does not depend on the size of the steps, as long as the store does not change between them.
+//! Each step walks a part of the subject index. The result does not depend on the size of the steps, as long as the
+//! store does not change between them.
 
-use std::cmp::Reverse;
-use std::collections::binary_heap::PeekMut;
-use std::collections::{BinaryHeap, VecDeque};
 use std::ops::RangeInclusive;
 
 use store::stream::{Error, Filter, StreamStore};
+
+use super::progress::InitialValues;
+use super::sequence_set::SequenceSet;
+
+/// The subjects per step of [`Listing::complete`].
+const UNPAUSED_STEP: u64 = 8192;
 
 /// The part of the subject index in which a pattern can match.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,11 +41,7 @@ pub(crate) struct Listing {
     spans: Vec<Span>,
     /// The subject at which the next span was interrupted.
     resume_at: Option<Vec<u8>>,
-    /// The ascending results of the steps. None is empty.
-    runs: Vec<VecDeque<u64>>,
-    /// The first sequence of each run that is not merged yet, with the run's index.
-    heads: BinaryHeap<Reverse<(u64, usize)>>,
-    merged: Vec<u64>,
+    found: SequenceSet,
 }
 
 impl Listing {
@@ -55,14 +54,11 @@ impl Listing {
         spans.sort_unstable();
         spans.dedup_by(|later, earlier| earlier.contains(&later.prefix));
         spans.reverse();
-        let (runs, heads, merged) = Default::default();
-        Self { filter: filter.clone(), among, spans, resume_at: None, runs, heads, merged }
+        Self { filter: filter.clone(), among, spans, resume_at: None, found: SequenceSet::default() }
     }
 
-    /// Spends one unit of `allowance` for each subject that it examines and each sequence that it merges. Returns
-    /// true when the list is complete.
+    /// Spends one unit of `allowance` for each subject that it examines. Returns true when the list is complete.
     pub(crate) fn step(&mut self, store: &dyn StreamStore, allowance: &mut u64) -> Result<bool, Error> {
-        let mut found = Vec::new();
         while *allowance > 0
             && let Some(span) = self.spans.last()
         {
@@ -78,51 +74,32 @@ impl Listing {
                 }
                 self.resume_at.is_none()
             };
-            found.append(&mut store.last_per_subject_from(
-                &self.filter,
-                *self.among.end(),
-                &start,
-                &mut proceed,
-            )?);
+            let found = store.last_per_subject_from(&self.filter, *self.among.end(), &start, &mut proceed)?;
+            found.into_iter().filter(|own| self.among.contains(own)).for_each(|own| self.found.insert(own));
             // An empty span costs a lookup too.
             *allowance = (before - 1).min(*allowance);
             if self.resume_at.is_none() {
                 self.spans.pop();
             }
         }
-        found.retain(|sequence| self.among.contains(sequence));
-        found.sort_unstable();
-        if let Some(first) = found.first() {
-            self.heads.push(Reverse((*first, self.runs.len())));
-            self.runs.push(found.into());
-        }
-        Ok(self.spans.is_empty() && self.merge(allowance))
+        Ok(self.spans.is_empty())
     }
 
-    fn merge(&mut self, allowance: &mut u64) -> bool {
-        if self.runs.len() == 1 && self.heads.pop().is_some() {
-            self.merged = self.runs.remove(0).into();
-        }
-        if self.merged.is_empty() {
-            self.merged.reserve_exact(self.runs.iter().map(VecDeque::len).sum());
-        }
-        while *allowance > 0
-            && let Some(mut head) = self.heads.peek_mut()
-        {
-            *allowance -= 1;
-            let Reverse((_, index)) = *head;
-            self.merged.extend(self.runs[index].pop_front());
-            match self.runs[index].front() {
-                Some(next) => *head = Reverse((*next, index)),
-                None => _ = PeekMut::pop(head),
-            }
-        }
-        self.heads.is_empty()
+    /// Takes all remaining steps. Each holds its sequences uncompressed, so they are short even without a pause.
+    pub(crate) fn complete(&mut self, store: &dyn StreamStore) -> Result<(), Error> {
+        while !self.step(store, &mut { UNPAUSED_STEP })? {}
+        Ok(())
     }
 
-    /// The ascending sequences of a complete list, and the end of the range that it covers.
-    pub(crate) fn finish(self) -> (Vec<u64>, u64) {
-        assert!(self.spans.is_empty() && self.heads.is_empty(), "the listing has steps left");
-        (self.merged, *self.among.end())
+    /// The sequences that the steps so far have found.
+    pub(crate) fn found(&self) -> &SequenceSet {
+        &self.found
+    }
+
+    /// The complete list as the initial values of a consumer, if it has any. `last` is the stream's last sequence.
+    pub(crate) fn initial_values(&self, last: u64) -> Option<InitialValues> {
+        assert!(self.spans.is_empty(), "the listing has steps left");
+        let up_to = last.min(*self.among.end());
+        (self.found.len() > 0).then(|| InitialValues { sequences: self.found.clone(), up_to })
     }
 }

@@ -11,7 +11,7 @@ use store::stream::{Error, Message, StreamStore};
 
 use super::exhausted::{ACKED_AND_KEPT, Exhausted};
 use super::replays::{ALIAS, Job, ReplayChange, Replays, Signer, is_alias};
-use super::sequence_list::SequenceList;
+use super::sequence_set::SequenceSet;
 use crate::consumer::subjects::AckTokens;
 
 /// Deliveries stop while this many messages are parked.
@@ -44,7 +44,7 @@ pub(crate) struct Pending {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct InitialValues {
     /// Those that are not delivered yet. With ack policy `none`, those whose delivery is not applied yet.
-    pub(crate) sequences: SequenceList,
+    pub(crate) sequences: SequenceSet,
     /// Last sequence of the stream at that time.
     pub(crate) up_to: u64,
 }

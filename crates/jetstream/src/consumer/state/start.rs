@@ -5,7 +5,7 @@ use store::Timestamp;
 use store::stream::{Error, Filter, StreamStore};
 
 use super::listing::Listing;
-use super::progress::{InitialValues, State};
+use super::progress::State;
 use super::settings::{filter_of, timestamp_of};
 
 /// The search for a consumer's start. The store must not change until [`Start::step`] has returned true.
@@ -14,6 +14,8 @@ pub struct Start {
     /// The first sequence to deliver. `None` for the first one of the listing.
     sequence: Option<u64>,
     listing: Option<Listing>,
+    /// The stream's last sequence.
+    last: u64,
 }
 
 impl Start {
@@ -33,10 +35,10 @@ impl Start {
             }
             DeliverPolicy::LastPerSubject => {
                 let listing = Listing::new(&filter_of(config), begin..=stored.last_sequence);
-                return Ok(Self { sequence: None, listing: Some(listing) });
+                return Ok(Self { sequence: None, listing: Some(listing), last: stored.last_sequence });
             }
         };
-        Ok(Self { sequence: Some(sequence), listing: None })
+        Ok(Self { sequence: Some(sequence), listing: None, last: stored.last_sequence })
     }
 
     /// Begins the search for a reset to `sequence`. `last_per_subject` applies to the messages from before `created`.
@@ -53,7 +55,7 @@ impl Start {
             }
             _ => None,
         };
-        Ok(Self { sequence: Some(sequence), listing })
+        Ok(Self { sequence: Some(sequence), listing, last: store.state().last_sequence })
     }
 
     /// Searches as far as `allowance` reaches, and reduces it by the work done. Returns true when the start is found.
@@ -63,12 +65,8 @@ impl Start {
 
     /// The state of a consumer that has delivered nothing.
     pub(crate) fn into_state(self) -> State {
-        let (sequences, up_to) = self.listing.map(Listing::finish).unwrap_or_default();
-        let listed = sequences.first().copied().unwrap_or_else(|| up_to.saturating_add(1));
-        let sequence = self.sequence.unwrap_or(listed);
-        State::starting_at(
-            sequence,
-            (!sequences.is_empty()).then(|| InitialValues { sequences: sequences.into(), up_to }),
-        )
+        let initial = self.listing.and_then(|listing| listing.initial_values(self.last));
+        let listed = initial.as_ref().and_then(|initial| initial.sequences.first());
+        State::starting_at(self.sequence.or(listed).unwrap_or_else(|| self.last.saturating_add(1)), initial)
     }
 }

@@ -6,7 +6,7 @@ use api::jetstream::consumer::ConsumerConfig;
 use store::stream::{Error as StoreError, Filter, StreamStore};
 
 use super::progress::State;
-use super::sequence_list::SequenceList;
+use super::sequence_set::SequenceSet;
 use super::settings::filter_of;
 
 /// A configuration change that is being applied. The store and the consumer's committed state must not change until
@@ -21,7 +21,7 @@ pub struct Update {
 #[derive(Debug)]
 struct Refilter {
     filter: Filter,
-    kept: SequenceList,
+    kept: SequenceSet,
     checked_up_to: u64,
 }
 
