@@ -71,7 +71,7 @@ impl Capture {
         let consumers = stream.consumers().filter(|consumer| !consumer.config().direct).map(|consumer| {
             work::count(Work::Entry);
             let mut bytes = Vec::new();
-            consumer.encode_state(&mut bytes);
+            consumer.encode_for_backup(&mut bytes);
             bytes
         });
         let mut extras = backup::extras(stream);

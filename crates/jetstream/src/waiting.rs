@@ -1,4 +1,5 @@
-//! Accounts for working memory: waiting pull requests, unacknowledged deliveries, open batches and imports.
+//! Accounts for working memory: waiting pull requests, unacknowledged deliveries, initial values, open batches and
+//! imports.
 //!
 //! Each leading consumer reports its share at the end of a turn. When its account gets no more memory,
 //! a consumer is held to [`PULLS_FREE`] and [`ACKS_FREE`]. One with more than [`ACKS_MODEST`] stops earlier. A
@@ -6,9 +7,10 @@
 
 use std::time::Duration;
 
+use api::ApiError;
 use budget::{Permit, Purpose};
 
-use crate::limits::Limits;
+use crate::limits::{Limits, insufficient};
 
 /// Waiting pull requests that a consumer may always have.
 pub(crate) const PULLS_FREE: usize = 16;
@@ -33,30 +35,53 @@ pub(crate) const KEYED_BYTES: usize = 96;
 
 /// Whether a consumer with this many unacknowledged deliveries or parked messages may add one.
 pub(crate) fn may_hold_more(limits: &Limits, messages: usize) -> bool {
-    let left_free = if messages < ACKS_MODEST {
+    messages < ACKS_FREE || limits.has_memory(Purpose::Clients, left_free(limits, messages))
+}
+
+/// The bytes that a consumer with this many messages leaves to the others.
+fn left_free(limits: &Limits, messages: usize) -> u64 {
+    if messages < ACKS_MODEST {
         1
     } else {
         limits.server.waiting_bytes_max.min(limits.server.memory_budget) / MODEST_PART
-    };
-    messages < ACKS_FREE || limits.has_memory(Purpose::Clients, left_free)
+    }
+}
+
+/// Refuses a `last_per_subject` consumer whose initial values do not fit. They count like pending acks of their size.
+pub(crate) fn check_initial_values(limits: &Limits, bytes: u64) -> Result<(), ApiError> {
+    let acks = usize::try_from(bytes / ACK_BYTES).unwrap_or(usize::MAX);
+    if acks <= ACKS_FREE || limits.has_memory(Purpose::Clients, bytes + left_free(limits, acks)) {
+        return Ok(());
+    }
+    Err(insufficient(&format!(
+        "a last_per_subject consumer with this filter needs {} KiB of memory until it has read its initial values; \
+         retry when other watchers have read theirs, use a narrower filter, or raise max_working_memory if it is set, \
+         or else the memory limit",
+        bytes.div_ceil(1024)
+    )))
 }
 
 /// The working memory that a follower of a consumer needs to become its leader, which it cannot refuse. Replayed
-/// jobs count here on every replica.
+/// jobs and initial values count here on every replica.
 #[derive(Debug, Default)]
 pub(crate) struct Standby(Option<Box<Permit>>);
 
 impl Standby {
-    /// Sets it from the pending acks and the messages with ordering keys, and the bytes of replayed jobs. Small
-    /// consumers are not charged.
+    /// Sets it from the pending acks and the messages with ordering keys, and the bytes of replayed jobs and initial
+    /// values. Small consumers are not charged.
     #[inline]
-    pub(crate) fn set(&mut self, limits: &Limits, acks: usize, keyed: usize, replayed: usize) {
-        if acks.max(keyed) > ACKS_FREE || replayed > 0 {
+    pub(crate) fn set(&mut self, limits: &Limits, acks: usize, keyed: usize, replayed: usize, initial: u64) {
+        if acks.max(keyed) > ACKS_FREE || replayed > 0 || initial > ACKS_FREE as u64 * ACK_BYTES {
             let permit = self.0.get_or_insert_with(|| Box::new(limits.permit(Purpose::Clients)));
-            permit.set(acks as u64 * ACK_BYTES + (keyed * KEYED_BYTES + replayed) as u64);
+            permit.set(acks as u64 * ACK_BYTES + (keyed * KEYED_BYTES + replayed) as u64 + initial);
         } else {
             self.0 = None;
         }
+    }
+
+    #[inline]
+    pub(crate) fn is_charged(&self) -> bool {
+        self.0.is_some()
     }
 }
 

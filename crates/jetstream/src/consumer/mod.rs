@@ -36,8 +36,12 @@ pub use state::apply::Applied;
 pub use state::backup::DocumentError;
 pub use state::checkpoint::StateError;
 pub use state::command::CommandError;
+pub(crate) use state::initial_list::InitialList;
+pub(crate) use state::listing::Listing;
 pub use state::progress::Position;
 pub(crate) use state::replays::{ReplayChange, receipt};
+pub(crate) use state::sequence_set::Size;
+pub(crate) use state::settings::{filter_of, is_ordered};
 pub use state::start::Start;
 pub use state::update::Update;
 pub use subjects::{AckSubject, AckTokens, FlowControlSubject};
@@ -66,9 +70,9 @@ pub struct Consumer {
 impl Consumer {
     /// Creates a consumer from a start whose steps have been taken. Replicas that do so at the same log index get
     /// the same state.
-    pub fn started(name: Arc<str>, config: Arc<ConsumerConfig>, created: Timestamp, start: Start) -> Self {
+    pub fn started(name: Arc<str>, config: Arc<ConsumerConfig>, created: Timestamp, start: &Start) -> Self {
         Self {
-            committed: Committed::new(Definition::new(name, created, config), start.into_state(), true),
+            committed: Committed::new(Definition::new(name, created, config), start.state(), true),
             leader: None,
             standby: Standby::default(),
         }
@@ -225,13 +229,36 @@ impl Consumer {
         }
     }
 
-    /// Charges a follower for the memory that it needs to become the leader. A leader has its own charge.
+    /// Charges a follower for the memory that it needs to become the leader, and every replica for the initial values.
     pub(crate) fn charge_standby(&mut self, limits: &Limits) {
         let state = self.committed.state();
         let (pending, parked) =
             if self.leader.is_some() { (0, 0) } else { (state.pending.len(), state.parked.len()) };
         let keyed = if self.committed.definition().settings.limits_keys() { pending + parked } else { 0 };
-        self.standby.set(limits, pending, keyed, state.replays().map_or(0, Replays::bytes));
+        self.standby.set(
+            limits,
+            pending,
+            keyed,
+            state.replays().map_or(0, Replays::bytes),
+            self.initial_bytes(),
+        );
+    }
+
+    /// The charge for its initial values.
+    #[inline]
+    pub(crate) fn initial_bytes(&self) -> u64 {
+        match (&self.committed.state().initial, &self.view().0.initial) {
+            (Some(initial), _) => InitialList::Committed.bytes(initial.sequences.size()),
+            (None, Some(initial)) => InitialList::Leader.bytes(initial.sequences.size()),
+            (None, None) => 0,
+        }
+    }
+
+    /// Gives the leader of a new consumer initial values that the committed state does not have.
+    pub(crate) fn list_on_leader(&mut self, ctx: &Context<'_>, listing: &Listing) {
+        let initial = listing.initial_values(ctx.store.state().last_sequence);
+        self.on_leader(|leader| leader.handle_listed(initial));
+        self.charge_standby(ctx.outside.limits());
     }
 
     /// Becomes the leader.
@@ -284,7 +311,13 @@ impl Consumer {
 
     /// Delivers until the budget is spent. Returns true if more can be delivered.
     pub fn deliver(&mut self, ctx: &mut Context<'_>, budget: &mut Budget) -> bool {
-        self.leader.as_mut().is_some_and(|leader| leader.deliver(ctx, &self.committed, budget))
+        let has_more =
+            self.leader.as_mut().is_some_and(|leader| leader.deliver(ctx, &self.committed, budget));
+        // No command follows the deliveries from a list that only the leader has.
+        if self.standby.is_charged() {
+            self.charge_standby(ctx.outside.limits());
+        }
+        has_more
     }
 
     /// Runs the timers that are due.
@@ -373,7 +406,8 @@ impl Consumer {
 
     /// Begins to apply a configuration in steps. Nothing changes before `finish_update`.
     pub fn begin_update(&self, config: Arc<ConsumerConfig>) -> Update {
-        Update::new(self.config(), self.committed.state(), config)
+        let committed = Some(self.committed.state()).filter(|state| state.initial.is_some());
+        Update::new(self.config(), committed.unwrap_or_else(|| self.view().0), config)
     }
 
     /// Applies a configuration whose steps have been taken.
@@ -406,7 +440,7 @@ impl Consumer {
     pub fn finish_reset(&mut self, ctx: &mut Context<'_>, start: Start) {
         self.committed.rewrite(|_, state| {
             let replays = state.dead_letters.take().map(|log| log.replays);
-            *state = State { generation: state.generation + 1, ..start.into_state() };
+            *state = State { generation: state.generation + 1, ..start.state() };
             if let Some(mut replays) = replays {
                 replays.count = 0;
                 state.adopt_replays(replays);

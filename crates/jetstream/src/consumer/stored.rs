@@ -13,7 +13,7 @@ use super::state::backup::{self, DocumentError};
 use super::state::checkpoint::{self, StateError};
 use super::state::committed::Committed;
 use super::state::definition::Definition;
-use super::state::progress::Position;
+use super::state::progress::{InitialValues, Position, State};
 use crate::snapshot::document::{ConsumerDocument, ConsumerState};
 use crate::{ClusterVersion, Feature};
 
@@ -25,12 +25,25 @@ impl Consumer {
 
     /// Writes the configuration and the committed state.
     pub fn encode_state(&self, out: &mut Vec<u8>) {
-        checkpoint::write(self.committed.definition(), self.committed.state(), out);
+        let state = self.committed.state();
+        checkpoint::write(self.committed.definition(), state, state.initial.as_deref(), out);
     }
 
-    /// Like `encode_state`, but includes the leader's uncommitted changes, as consumer info does. For backups.
+    /// Like `encode_state`, but only for [`Self::document`]. A restore lists the initial values again.
+    pub fn encode_for_backup(&self, out: &mut Vec<u8>) {
+        self.encode_without_list(self.committed.state(), out);
+    }
+
+    /// Like `encode_for_backup`, but includes the leader's uncommitted changes, as consumer info does.
     pub fn encode_working_state(&self, out: &mut Vec<u8>) {
-        checkpoint::write(self.committed.definition(), self.view().0, out);
+        self.encode_without_list(self.view().0, out);
+    }
+
+    /// A list that only the leader has is left out entirely, because a restore would need far more memory for it.
+    fn encode_without_list(&self, state: &State, out: &mut Vec<u8>) {
+        let initial = state.initial.as_ref().filter(|_| self.committed.state().initial.is_some());
+        let initial = initial.map(|own| InitialValues { up_to: own.up_to, ..InitialValues::default() });
+        checkpoint::write(self.committed.definition(), state, initial.as_ref(), out);
     }
 
     /// Reads what `encode_state` wrote.

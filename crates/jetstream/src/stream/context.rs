@@ -6,8 +6,8 @@ use bytes::Bytes;
 use store::Timestamp;
 
 use super::health::Health;
-use super::state::{Consumers, Env, ReplicatedState};
-use crate::consumer::{self, Consumer};
+use super::state::{Consumers, Env, LastValues, ReplicatedState};
+use crate::consumer::{self, Consumer, Listing};
 use crate::effect::{Effect, Effects, Send};
 use crate::limits::Limits;
 use crate::outside::Outside;
@@ -19,8 +19,8 @@ pub(super) struct Context<'a> {
     pub(super) env: Env<'a>,
 }
 
-/// Read access to the replicated state. Only the consumers, which have leader state of their own, can be changed
-/// through it.
+/// Read access to the replicated state. Only the consumers, which have leader state of their own, and the cache of
+/// last values can be changed through it.
 pub(super) struct StateRef<'a>(&'a mut ReplicatedState);
 
 impl Deref for StateRef<'_> {
@@ -68,6 +68,16 @@ impl<'a> Context<'a> {
     ) -> Option<R> {
         let (consumers, mut ctx) = self.consumers();
         consumers.call(&mut ctx, id, call)
+    }
+
+    pub(super) fn last_values(&mut self) -> &mut LastValues {
+        &mut self.state.0.last_values
+    }
+
+    /// See [`LastValues::keep`].
+    pub(super) fn keep_last_values(&mut self, listing: Listing) {
+        let state = &mut *self.state.0;
+        state.last_values.keep(listing, &*state.store, self.env.outside.limits());
     }
 
     /// Answers an API request.

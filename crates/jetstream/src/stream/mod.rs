@@ -238,6 +238,7 @@ impl Stream {
             return false;
         }
         for damage in self.state.store.take_damage() {
+            self.state.last_values.clear();
             self.health.note_lost(damage.sequences.clone(), self.state().last_sequence);
             effects.push(Effect::Damaged(damage));
         }
@@ -262,7 +263,8 @@ impl Stream {
             } else {
                 leader.continue_reads(ctx, &mut self.gets)
             };
-            leader.continue_descriptions(ctx) || has_reads
+            let has_watchers = leader.continue_watchers(ctx, &mut self.gets);
+            leader.continue_descriptions(ctx) || has_reads || has_watchers
         });
         let has_direct_gets = self.gets.send(&self.state, outside.limits(), effects, budget);
         self.state.store.begin_step(true);

@@ -12,6 +12,7 @@ use crate::consumer::context::{Context, Loss, RemoveReason};
 use crate::consumer::state::apply::Applied;
 use crate::consumer::state::committed::Committed;
 use crate::consumer::state::definition::Definition;
+use crate::consumer::state::progress::InitialValues;
 use crate::consumer::state::replays::{ReplayChange, Signer};
 use crate::consumer::state::settings::keeps_messages;
 use crate::consumer::state::update::Update;
@@ -60,6 +61,12 @@ impl Leader {
 
     pub(in crate::consumer) fn handle_replay(&mut self, change: &ReplayChange) {
         self.working.replay(change);
+    }
+
+    /// The new consumer has initial values that its committed state lacks.
+    pub(in crate::consumer) fn handle_listed(&mut self, initial: Option<InitialValues>) {
+        self.working.set_initial(initial);
+        self.recount();
     }
 
     pub(in crate::consumer) fn handle_ack_step(&mut self, last: u64) {

@@ -74,7 +74,7 @@ fn dead_letters(reader: &mut Reader<'_>, version: u8) -> Option<DeadLetterLog> {
 }
 
 impl State {
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, initial: Option<&InitialValues>, out: &mut Vec<u8>) {
         let Self {
             delivered,
             pending,
@@ -82,9 +82,9 @@ impl State {
             parked,
             unapplied,
             applied,
-            initial,
             dead_letters,
             generation,
+            initial: _,
             redelivered: _,
         } = self;
         for number in [delivered.consumer, delivered.stream, *applied, *generation] {
@@ -193,11 +193,17 @@ pub(crate) fn read(bytes: &[u8]) -> Result<(Arc<Definition>, State), StateError>
     Ok((Definition::new(name, created, Arc::new(config)), state))
 }
 
-pub(crate) fn write(definition: &Definition, state: &State, out: &mut Vec<u8>) {
+/// Writes `initial` in place of the state's own initial values.
+pub(crate) fn write(
+    definition: &Definition,
+    state: &State,
+    initial: Option<&InitialValues>,
+    out: &mut Vec<u8>,
+) {
     out.put_byte(state.version());
     out.put_string(definition.name.as_bytes());
     out.put_signed(definition.created.0);
     // A configuration consists of texts and numbers, which always have a JSON form.
     out.put_string(&api::json::to_vec(&*definition.config).unwrap_or_default());
-    state.encode(out);
+    state.encode(initial, out);
 }

@@ -1,14 +1,15 @@
 //! Lists the last message of each subject in steps, for the deliver policy `last_per_subject`.
 //!
 //! Each step walks a part of the subject index. The result does not depend on the size of the steps, as long as the
-//! store does not change between them.
+//! store does not change between them. A listing of all sequences can also follow changes, whether it is complete or not.
 
 use std::ops::RangeInclusive;
 
-use store::stream::{Error, Filter, StreamStore};
+use store::stream::{Error, Filter, Removed, StreamStore};
 
 use super::progress::InitialValues;
 use super::sequence_set::SequenceSet;
+use crate::limits::Limits;
 
 /// The subjects per step of [`Listing::complete`].
 const UNPAUSED_STEP: u64 = 8192;
@@ -42,6 +43,8 @@ pub(crate) struct Listing {
     /// The subject at which the next span was interrupted.
     resume_at: Option<Vec<u8>>,
     found: SequenceSet,
+    /// The allowance that all steps have spent.
+    spent: u64,
 }
 
 impl Listing {
@@ -54,7 +57,14 @@ impl Listing {
         spans.sort_unstable();
         spans.dedup_by(|later, earlier| earlier.contains(&later.prefix));
         spans.reverse();
-        Self { filter: filter.clone(), among, spans, resume_at: None, found: SequenceSet::default() }
+        Self {
+            filter: filter.clone(),
+            among,
+            spans,
+            resume_at: None,
+            found: SequenceSet::default(),
+            spent: 0,
+        }
     }
 
     /// Spends one unit of `allowance` for each subject that it examines. Returns true when the list is complete.
@@ -78,17 +88,58 @@ impl Listing {
             found.into_iter().filter(|own| self.among.contains(own)).for_each(|own| self.found.insert(own));
             // An empty span costs a lookup too.
             *allowance = (before - 1).min(*allowance);
+            self.spent += before - *allowance;
             if self.resume_at.is_none() {
                 self.spans.pop();
             }
         }
-        Ok(self.spans.is_empty())
+        Ok(self.is_complete())
     }
 
     /// Takes all remaining steps. Each holds its sequences uncompressed, so they are short even without a pause.
     pub(crate) fn complete(&mut self, store: &dyn StreamStore) -> Result<(), Error> {
         while !self.step(store, &mut { UNPAUSED_STEP })? {}
         Ok(())
+    }
+
+    pub(crate) fn is_complete(&self) -> bool {
+        self.spans.is_empty()
+    }
+
+    /// Whether it has taken a whole step or more.
+    pub(crate) fn is_long(&self, limits: &Limits) -> bool {
+        self.spent >= limits.server.step_removals_max
+    }
+
+    pub(crate) fn filter(&self) -> &Filter {
+        &self.filter
+    }
+
+    /// Follows a message that is about to be appended.
+    pub(crate) fn appending(
+        &mut self,
+        store: &dyn StreamStore,
+        subject: &[u8],
+        sequence: u64,
+    ) -> Result<(), Error> {
+        if self.filter.matches(subject) {
+            last_of(store, subject)?.into_iter().for_each(|superseded| _ = self.found.remove(superseded));
+            self.found.insert(sequence);
+        }
+        Ok(())
+    }
+
+    /// Follows a removal. An earlier message of the subject may now be its last.
+    pub(crate) fn removed(&mut self, store: &dyn StreamStore, removed: &Removed) -> Result<(), Error> {
+        if self.found.remove(removed.sequence) {
+            last_of(store, &removed.subject)?.into_iter().for_each(|earlier| self.found.insert(earlier));
+        }
+        Ok(())
+    }
+
+    /// Follows the removal of all messages up to this one.
+    pub(crate) fn purged(&mut self, up_to: u64) {
+        self.found.remove_up_to(up_to);
     }
 
     /// The sequences that the steps so far have found.
@@ -98,8 +149,13 @@ impl Listing {
 
     /// The complete list as the initial values of a consumer, if it has any. `last` is the stream's last sequence.
     pub(crate) fn initial_values(&self, last: u64) -> Option<InitialValues> {
-        assert!(self.spans.is_empty(), "the listing has steps left");
+        assert!(self.is_complete(), "the listing has steps left");
         let up_to = last.min(*self.among.end());
         (self.found.len() > 0).then(|| InitialValues { sequences: self.found.clone(), up_to })
     }
+}
+
+/// The last message of a subject. Unlike a filter, this takes a token such as `*` literally.
+fn last_of(store: &dyn StreamStore, subject: &[u8]) -> Result<Option<u64>, Error> {
+    Ok(store.last_per_subject_from(&Filter::All, u64::MAX, subject, &mut |own| own == subject)?.pop())
 }

@@ -11,6 +11,7 @@ pub(super) mod displaced;
 pub(super) mod exhausted;
 pub(super) mod floor;
 pub(super) mod info;
+pub(super) mod initial_list;
 pub(super) mod key;
 pub(super) mod listing;
 pub(super) mod progress;

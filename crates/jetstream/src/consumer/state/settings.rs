@@ -106,6 +106,12 @@ pub(crate) fn keeps_messages(ctx: &Context<'_>) -> bool {
     ctx.facts.config.retention != Retention::Limits
 }
 
+/// Whether a consumer is ephemeral and reads without logging its deliveries, as an ordered consumer does.
+pub(crate) fn is_ordered(config: &ConsumerConfig, retention: Retention) -> bool {
+    let is_unlogged = config.ack_policy == AckPolicy::None && retention == Retention::Limits;
+    is_unlogged && config.mem_storage && config.durable_name.is_empty()
+}
+
 /// The percentage in `30` or `30%`. Validation has refused everything else.
 fn sample(text: &str) -> u8 {
     text.trim_end_matches('%').trim().parse().map_or(0, |percent: u64| percent.min(100) as u8)

@@ -34,11 +34,15 @@ impl Start {
                 store.sequence_at(timestamp_of(config.opt_start_time))?.clamp(begin, end)
             }
             DeliverPolicy::LastPerSubject => {
-                let listing = Listing::new(&filter_of(config), begin..=stored.last_sequence);
-                return Ok(Self { sequence: None, listing: Some(listing), last: stored.last_sequence });
+                return Ok(Self::listed(store, Listing::new(&filter_of(config), 0..=u64::MAX)));
             }
         };
         Ok(Self { sequence: Some(sequence), listing: None, last: stored.last_sequence })
+    }
+
+    /// Begins the search for a new `last_per_subject` consumer with a listing that may have taken steps already.
+    pub(crate) fn listed(store: &dyn StreamStore, listing: Listing) -> Self {
+        Self { sequence: None, listing: Some(listing), last: store.state().last_sequence }
     }
 
     /// Begins the search for a reset to `sequence`. `last_per_subject` applies to the messages from before `created`.
@@ -63,9 +67,13 @@ impl Start {
         self.listing.as_mut().map_or(Ok(true), |listing| listing.step(store, allowance))
     }
 
+    pub(crate) fn into_listing(self) -> Option<Listing> {
+        self.listing
+    }
+
     /// The state of a consumer that has delivered nothing.
-    pub(crate) fn into_state(self) -> State {
-        let initial = self.listing.and_then(|listing| listing.initial_values(self.last));
+    pub(crate) fn state(&self) -> State {
+        let initial = self.listing.as_ref().and_then(|listing| listing.initial_values(self.last));
         let listed = initial.as_ref().and_then(|initial| initial.sequences.first());
         State::starting_at(self.sequence.or(listed).unwrap_or_else(|| self.last.saturating_add(1)), initial)
     }

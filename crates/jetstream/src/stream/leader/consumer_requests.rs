@@ -8,15 +8,17 @@ use std::sync::Arc;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::consumer::{
-    Admission, ConsumerAction, ConsumerConfig, StreamView, admit, upgrade_sourcing,
+    Admission, ConsumerAction, ConsumerConfig, DeliverPolicy, StreamView, admit, upgrade_sourcing,
 };
 use api::jetstream::limits::{AccountLimits, ServerLimits, tier_name};
 use api::jetstream::stream::{Retention, StreamConfig};
 use api::jetstream::{MQTT_MESSAGES, account, metadata};
 use codec::base62;
+use store::Timestamp;
 
 use super::pending::PendingCommand;
 use super::proposer::Proposer;
+use super::watchers::{Plan, Watchers, check_listing};
 use crate::Feature;
 use crate::command::Command;
 use crate::consumer::Consumer;
@@ -35,15 +37,24 @@ const MQTT_CONSUMERS_FACTOR: i64 = 100;
 /// The immediate answer to a request; `None` if it is answered when its command is applied.
 pub(super) type Handled = Result<Option<Response>, ApiError>;
 
-/// `CONSUMER.CREATE`, which also updates. Returns the id of a consumer that needs no command.
+/// What has become of a `CONSUMER.CREATE`.
+pub(super) enum Creation {
+    Proposed,
+    /// The consumer with this id needs no command.
+    Unchanged(u64),
+    /// The request has to be repeated until its initial values are listed.
+    Waits,
+}
+
+/// `CONSUMER.CREATE`, which also updates.
 pub(super) fn create(
     ctx: &mut Context<'_>,
     proposer: &mut Proposer,
+    watchers: &mut Watchers,
     token: Token,
-    mut config: ConsumerConfig,
-    action: ConsumerAction,
-    pedantic: bool,
-) -> Result<Option<u64>, ApiError> {
+    (config, action, pedantic): (&ConsumerConfig, ConsumerAction, bool),
+) -> Result<Creation, ApiError> {
+    let mut config = config.clone();
     if !upgrade_sourcing(&mut config, ctx.state.config()) {
         // A source uses the same name for all its attempts.
         config.name = format!("{}-{}", config.name, unused_name(ctx));
@@ -62,10 +73,48 @@ pub(super) fn create(
     }
     // A generated name is not part of the configuration.
     let name = if config.name.is_empty() { unused_name(ctx) } else { config.name.clone() };
+    let Some(plan) = watchers.plan(ctx, &config)? else { return Ok(Creation::Waits) };
     let (id, created) = (ctx.state.consumers.next_id(), ctx.now());
-    let command = Command::CreateConsumer { id, created, name: &name, config: &encode(&config)? };
-    proposer.propose_consumer_change(ctx, &command, Some(token));
-    Ok(None)
+    NewConsumer::new(&name, &config, plan)?.propose(ctx, proposer, id, created, Some(token));
+    watchers.proposed = matches!(plan, Plan::Leader { .. }).then_some(id);
+    Ok(Creation::Proposed)
+}
+
+/// The commands that create a consumer.
+pub(super) struct NewConsumer<'a> {
+    name: &'a str,
+    config: Vec<u8>,
+    /// A `last_per_subject` consumer without a committed list is created with a start sequence, and gets its own
+    /// configuration in the same entry. Every release applies those two commands alike.
+    from_start: Option<Vec<u8>>,
+}
+
+impl<'a> NewConsumer<'a> {
+    pub(super) fn new(name: &'a str, config: &ConsumerConfig, plan: Plan) -> Result<Self, ApiError> {
+        let deliver_policy = DeliverPolicy::ByStartSequence;
+        let from =
+            |opt_start_seq| encode(&ConsumerConfig { deliver_policy, opt_start_seq, ..config.clone() });
+        Ok(Self { name, config: encode(config)?, from_start: plan.start().map(from).transpose()? })
+    }
+
+    pub(super) fn propose(
+        &self,
+        ctx: &mut Context<'_>,
+        proposer: &mut Proposer,
+        id: u64,
+        created: Timestamp,
+        token: Option<Token>,
+    ) {
+        let create = |config| Command::CreateConsumer { id, created, name: self.name, config };
+        let last = match &self.from_start {
+            Some(from_start) => {
+                proposer.propose_consumer_change(ctx, &create(from_start), None);
+                update_without_removal(ctx, id, &self.config)
+            }
+            None => create(&self.config),
+        };
+        proposer.propose_consumer_change(ctx, &last, token);
+    }
 }
 
 fn update(
@@ -73,11 +122,11 @@ fn update(
     proposer: &mut Proposer,
     token: Token,
     mut config: ConsumerConfig,
-) -> Result<Option<u64>, ApiError> {
+) -> Result<Creation, ApiError> {
     config.name = config.effective_name().to_owned();
     let id = find_consumer(&ctx.state, &config.name)?;
     if ctx.state.consumers.get(id).is_some_and(|existing| **existing.config() == config) {
-        return Ok(Some(id));
+        return Ok(Creation::Unchanged(id));
     }
     if config.dead_letter_subject.is_empty() {
         return_replayed_jobs(ctx, id, "dead-letter subject removed")?;
@@ -97,7 +146,7 @@ fn update(
     };
     ctx.call_consumer(id, |consumer, _| consumer.on_leader(|leader| leader.announce(&config)));
     proposer.propose_consumer_change(ctx, &command, Some(token));
-    Ok(None)
+    Ok(Creation::Proposed)
 }
 
 /// Whether an update at most adds filters.
@@ -227,6 +276,7 @@ pub(super) fn reset(
     let id = find_consumer(&ctx.state, name)?;
     let start = ctx.call_consumer(id, |consumer, ctx| consumer.check_reset(ctx, sequence));
     let sequence = start.ok_or(ErrorCode::CONSUMER_NOT_FOUND)??;
+    ctx.state.consumers.get(id).map_or(Ok(()), |consumer| check_listing(ctx, consumer.config()))?;
     // As on nats-server, only a reset within the stream gives up the messages before it.
     let is_beyond_end = sequence > proposer.pending.last_sequence() + 1;
     let command = if is_beyond_end && ctx.state.config().retention == Retention::Interest {

@@ -16,6 +16,7 @@ use super::consumer_requests::admit_consumer;
 use super::import_parts::ImportParts;
 use super::proposer::{Proposer, cancels_schedule};
 use super::validate::{self, HEADER_BYTES_MAX, View};
+use super::watchers::check_listing;
 use crate::Feature;
 use crate::clock::timestamp;
 use crate::command::{Command, Store, Traits, is_storable_subject};
@@ -169,6 +170,7 @@ fn validate_consumer(
         Admission::Create(config) => consumer.config = config,
         Admission::Update(_) => return Err(ErrorCode::CONSUMER_ALREADY_EXISTS.into()),
     }
+    check_listing(ctx, &consumer.config)?;
     consumer.config.name = name;
     Ok(consumer)
 }

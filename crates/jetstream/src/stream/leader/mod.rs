@@ -28,6 +28,7 @@ mod sources;
 mod tallies;
 mod update_reply;
 mod validate;
+mod watchers;
 
 use std::sync::Arc;
 
@@ -57,6 +58,7 @@ use scheduler::Scheduler;
 pub(super) use sources::SourceIds;
 use sources::Sources;
 use validate::View;
+use watchers::Watchers;
 
 use super::context::Context;
 use super::health::Health;
@@ -96,6 +98,7 @@ pub(super) struct Leader {
     info_waits_since: Option<Timestamp>,
     returned: ReturnedDurables,
     retirements: Retirements,
+    watchers: Watchers,
     /// `first_seq` was configured when the term began.
     has_first_seq: bool,
     /// When the term began.
@@ -125,6 +128,7 @@ impl Leader {
             info_waits_since: None,
             returned: ReturnedDurables::default(),
             retirements: Retirements::default(),
+            watchers: Watchers::default(),
             has_first_seq: ctx.state.config().first_seq > 0,
         });
         // A stream restored from a backup has its configuration in a checkpoint.
@@ -199,9 +203,9 @@ impl Leader {
         self.scheduler.retry_delayed();
     }
 
-    /// Whether any proposal is not applied yet, or any input waits for one.
+    /// Whether any proposal is not applied yet, or any input waits for one or for a listing.
     pub(super) fn has_pending(&self, state: &ReplicatedState) -> bool {
-        !self.proposer.pending.is_empty() || self.holds_input(state)
+        !self.proposer.pending.is_empty() || self.holds_input(state) || !self.watchers.waiting.is_empty()
     }
 
     /// Whether a request would have to wait.
@@ -340,8 +344,10 @@ impl Leader {
     ) {
         self.import_parts.clear();
         self.descriptions.refuse(effects, to_requests);
-        let reads = std::iter::from_fn(|| self.reads.waiting.pop_front()).map(|(token, _)| token);
-        for token in reads.chain(self.proposer.pending.take_requests()).chain(self.retirements.take_all()) {
+        let reads = std::iter::from_fn(|| self.reads.waiting.pop_front());
+        let unordered = reads.chain(self.watchers.waiting.drain(..)).map(|(token, _)| token);
+        for token in unordered.chain(self.proposer.pending.take_requests()).chain(self.retirements.take_all())
+        {
             effects.push(Effect::Reply(token, Err(to_requests.clone())));
         }
         while let Some(input) = self.waiting.pop_front() {

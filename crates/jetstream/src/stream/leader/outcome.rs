@@ -114,6 +114,7 @@ impl Leader {
         match outcome {
             Outcome::Expired => self.expirer.command_applied(),
             Outcome::Purged { .. } => skip_purged(ctx, &std::mem::take(&mut self.purged)),
+            Outcome::ConsumerConfigured { id } => self.watchers.consumer_configured(ctx, id),
             Outcome::Imported => self.proposer.reload_last_id(&ctx.state),
             Outcome::Updated => {
                 self.must_align_consumers = true;

@@ -4,12 +4,13 @@
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
+use api::jetstream::consumer::{ConsumerAction, ConsumerConfig};
 use api::jetstream::request::{MsgGet, Purge};
 use api::jetstream::stream::{Retention, SEQUENCE_MAX, StreamConfig};
 use budget::Permit;
 use store::Timestamp;
 
-use super::consumer_requests::Handled;
+use super::consumer_requests::{Creation, Handled};
 use super::pending::PendingCommand;
 use super::publish::Input;
 use super::validate::{View, staged_error};
@@ -131,14 +132,7 @@ impl Leader {
                 proposed.map(|is_proposed| (!is_proposed).then(|| self.stream_response(ctx)))
             }
             Request::CreateConsumer { config, action, pedantic } => {
-                if self.returned.replace(ctx, proposer, token, (&config, action, pedantic)) {
-                    return;
-                }
-                consumers::create(ctx, proposer, token, *config, action, pedantic).map(|unchanged| {
-                    let description = read::Description::of_consumer(token, unchanged?);
-                    self.descriptions.schedule(ctx, &proposer.tallies.changed, description);
-                    None
-                })
+                self.create_consumer(ctx, token, config, action, pedantic).map(|()| None)
             }
             Request::DeleteConsumer { consumer } => consumers::delete(ctx, proposer, token, &consumer),
             Request::PauseConsumer { consumer, until } => {
@@ -161,6 +155,52 @@ impl Leader {
             Ok(Some(response)) => ctx.reply(token, Ok(response)),
             Err(error) => self.retirements.refuse_or_hold(ctx, token, retirement, error),
         }
+    }
+
+    fn create_consumer(
+        &mut self,
+        ctx: &mut Context<'_>,
+        token: Token,
+        config: Box<ConsumerConfig>,
+        action: ConsumerAction,
+        pedantic: bool,
+    ) -> Result<(), ApiError> {
+        let (proposer, request) = (&mut self.proposer, (&*config, action, pedantic));
+        if self.returned.replace(ctx, proposer, token, request) {
+            return Ok(());
+        }
+        match consumers::create(ctx, proposer, &mut self.watchers, token, request)? {
+            Creation::Proposed => {}
+            Creation::Unchanged(id) => {
+                let description = read::Description::of_consumer(token, id);
+                self.descriptions.schedule(ctx, &proposer.tallies.changed, description);
+            }
+            Creation::Waits => {
+                self.watchers
+                    .waiting
+                    .push_back((token, Request::CreateConsumer { config, action, pedantic }));
+            }
+        }
+        Ok(())
+    }
+
+    /// Repeats the oldest request that waits for a listing. Returns true if another turn can do more.
+    pub(crate) fn continue_watchers(&mut self, ctx: &mut Context<'_>, gets: &mut PendingGets) -> bool {
+        self.watchers.examined = 0;
+        // The end of a paused command or of a change of the consumers brings another turn.
+        if self.watchers.waiting.is_empty()
+            || ctx.state.is_paused()
+            || self.proposer.pending.has_consumer_changes()
+        {
+            return false;
+        }
+        let mut waiting = std::mem::take(&mut self.watchers.waiting);
+        if let Some((token, request)) = waiting.pop_front() {
+            self.execute(ctx, gets, token, request);
+        }
+        self.watchers.waiting.drain(..).for_each(|unfinished| waiting.push_front(unfinished));
+        self.watchers.waiting = waiting;
+        !self.watchers.waiting.is_empty()
     }
 
     fn schedule_read(

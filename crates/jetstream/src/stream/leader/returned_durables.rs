@@ -8,9 +8,10 @@ use std::collections::BTreeSet;
 use api::jetstream::consumer::{Admission, ConsumerAction, ConsumerConfig, Extension};
 use api::jetstream::stream::Retention;
 
-use super::consumer_requests::{admit_consumer, admit_replacement, keeps_filters};
+use super::consumer_requests::{NewConsumer, admit_consumer, admit_replacement, keeps_filters};
 use super::pending::PendingCommand;
 use super::proposer::Proposer;
+use super::watchers::plan_at_once;
 use crate::Feature;
 use crate::command::{Command, encode_consumer};
 use crate::consumer::{Consumer, Identity, Leader};
@@ -36,8 +37,8 @@ impl ReturnedDurables {
         identity: Option<Identity>,
     ) -> Option<u64> {
         let id = id_min.max(ctx.state.consumers.next_id()).max(self.next_id);
-        let encoded = serde_json::to_vec(config).ok()?;
-        propose_creation(ctx, proposer, (id, &config.durable_name, &encoded), identity, None);
+        let new = NewConsumer::new(&config.durable_name, config, plan_at_once(ctx, config)).ok()?;
+        propose_creation(ctx, proposer, (id, &new), identity, None);
         self.next_id = id + 1;
         self.undeclared.insert(id);
         Some(id)
@@ -64,14 +65,15 @@ impl ReturnedDurables {
         };
         name.clone_into(&mut config.name);
         let is_interest = stream.retention == Retention::Interest;
-        let encoded =
-            serde_json::to_vec(&config).ok().filter(|_| may_give_way(present, &config, is_interest));
-        let Some(config) = encoded.as_deref() else { return false };
+        if !may_give_way(present, &config, is_interest) {
+            return false;
+        }
+        let Ok(new) = NewConsumer::new(name, &config, plan_at_once(ctx, &config)) else { return false };
         let (id, identity) = (consumers.next_id(), Identity::of(present.committed()));
         self.undeclared.remove(&old);
         // An interest stream keeps its messages, even those before the new consumer's start.
         proposer.propose_consumer_change(ctx, &Command::ForgetConsumer { id: old }, None);
-        propose_creation(ctx, proposer, (id, name, config), identity, Some(token));
+        propose_creation(ctx, proposer, (id, &new), identity, Some(token));
         true
     }
 }
@@ -92,14 +94,14 @@ fn may_give_way(present: &Consumer, new: &ConsumerConfig, is_interest: bool) -> 
 fn propose_creation(
     ctx: &mut Context<'_>,
     proposer: &mut Proposer,
-    (id, name, config): (u64, &str, &[u8]),
+    (id, new): (u64, &NewConsumer<'_>),
     identity: Option<Identity>,
     token: Option<Token>,
 ) {
     let identity = identity.filter(|_| ctx.env.outside.cluster_version().allows(Feature::Replays));
     let now = ctx.now();
     let created = identity.map_or(now, |own| own.created());
-    proposer.propose_consumer_change(ctx, &Command::CreateConsumer { id, created, name, config }, token);
+    new.propose(ctx, proposer, id, created, token);
     let proposal = &mut ctx.env.effects.proposal;
     if identity.is_some_and(|own| encode_consumer(id, proposal, |out| own.write_key(now, out))) {
         proposer.pending.push(PendingCommand::ConsumerChange(None));

@@ -207,7 +207,16 @@ impl Restore {
             let finished = consumers.call(&mut ctx, id, |consumer, ctx| {
                 consumer.forget_missing(ctx.store)?;
                 let up_to = self.initial_values.get(&id);
-                up_to.map_or(Ok(()), |up_to| consumer.restore_initial_values(ctx.store, *up_to))
+                up_to.map_or(Ok(()), |up_to| consumer.restore_initial_values(ctx.store, *up_to))?;
+                // The list itself is a small part of its charge. The rest is allocated by the first checkpoint.
+                let (limits, bytes) = (ctx.outside.limits(), consumer.initial_bytes());
+                if bytes > 0 && !limits.has_spare_memory(bytes) {
+                    let reason =
+                        "its initial values do not fit into memory; raise the memory limit and restart";
+                    return Err(consumer_error(consumer.name(), "failed to add", &reason));
+                }
+                consumer.charge_standby(limits);
+                Ok(())
             });
             finished.transpose()?;
         }

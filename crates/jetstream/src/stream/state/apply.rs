@@ -175,6 +175,7 @@ impl ReplicatedState {
             // a new `first_seq`.
             outcome = Outcome::SequenceUsed;
         } else if is_kept {
+            self.last_values.appending(&*self.store, subject, sequence);
             self.store.append(message.as_append())?;
         } else if let Some(count) = &mut self.discarded {
             *count += u64::from(is_wanted);

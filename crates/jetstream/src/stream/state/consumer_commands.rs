@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::jetstream::consumer::ConsumerConfig;
+use api::jetstream::consumer::{ConsumerConfig, DeliverPolicy};
 use api::jetstream::stream::Retention;
 use store::Timestamp;
 use store::stream::Error as StoreError;
@@ -10,7 +10,7 @@ use store::stream::Error as StoreError;
 use super::retention::QueueRemoval;
 use super::steps::Progress;
 use super::{ApplyError, Env, Outcome, ReplicatedState, Unsaved};
-use crate::consumer::{Consumer, ReplayChange, Start, Update};
+use crate::consumer::{Consumer, ReplayChange, Start, Update, filter_of};
 
 /// What a command does with the messages of an interest stream that no consumer needs afterwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,10 +29,20 @@ impl ReplicatedState {
         config: ConsumerConfig,
     ) -> Result<Outcome, StoreError> {
         self.checkpoints.mark(Unsaved::Metadata);
-        let (name, start) = (name.into(), Start::new(&*self.store, &config)?);
+        let start = match config.deliver_policy {
+            DeliverPolicy::LastPerSubject => {
+                Start::listed(&*self.store, self.last_values.take(&filter_of(&config)))
+            }
+            _ => Start::new(&*self.store, &config)?,
+        };
+        let name = name.into();
         self.after_search(env, start, Start::step, move |state, env, start| {
+            let consumer = Consumer::started(name, Arc::new(config), created, &start);
+            if let Some(listing) = start.into_listing() {
+                state.last_values.keep(listing, &*state.store, env.outside.limits());
+            }
             let (consumers, mut ctx) = state.consumers_mut(env);
-            consumers.insert(&mut ctx, id, Consumer::started(name, Arc::new(config), created, start));
+            consumers.insert(&mut ctx, id, consumer);
             consumers.call(&mut ctx, id, |consumer, ctx| {
                 consumer.on_leader(|leader| leader.skip_to_first_match(ctx))
             });

@@ -14,6 +14,7 @@ mod digest;
 mod fast_batches;
 mod history;
 mod import;
+mod last_values;
 mod latest;
 mod notes;
 mod recent_removals;
@@ -42,6 +43,7 @@ pub(super) use dedupe::IdDigest;
 pub use digest::ContentDigest;
 pub(super) use fast_batches::{LoggedBatch, LoggedBatches};
 use history::{FirstSequence, History};
+pub(super) use last_values::LastValues;
 use latest::Latest;
 pub(super) use notes::Notes;
 use recent_removals::RecentRemovals;
@@ -88,6 +90,7 @@ pub(super) struct ReplicatedState {
     pub(super) history: History,
     pub(super) checkpoints: Checkpoints,
     pub(super) recent_removals: RecentRemovals,
+    pub(super) last_values: LastValues,
     first_sequence: FirstSequence,
     steps: Steps,
     /// While a replay skips its messages, the number skipped.
@@ -117,6 +120,7 @@ impl ReplicatedState {
             history: History::New,
             checkpoints: Checkpoints::default(),
             recent_removals: RecentRemovals::default(),
+            last_values: LastValues::default(),
             first_sequence: FirstSequence::Implicit,
             steps: Steps::default(),
             discarded: None,

@@ -74,6 +74,7 @@ impl ReplicatedState {
         }
         Ok(removed.inspect(|removed| {
             self.recent_removals.note(sequence);
+            self.last_values.removed(&*self.store, removed);
             self.schedules.remove(&removed.subject, sequence);
             self.dead_letters.forget(sequence, &removed.subject);
         }))
@@ -171,6 +172,7 @@ impl ReplicatedState {
     fn purge_prefix(&mut self, env: &mut Env<'_>, up_to: u64) -> Result<(), StoreError> {
         self.store
             .purge(up_to, &mut |removed| self.dead_letters.forget(removed.sequence, &removed.subject))?;
+        self.last_values.purged(up_to);
         let (consumers, mut ctx) = self.consumers_mut(env);
         consumers.purged(&mut ctx, up_to);
         Ok(())

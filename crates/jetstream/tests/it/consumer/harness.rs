@@ -110,7 +110,7 @@ impl Replica {
         }
         let mut start = Start::new(&store, config).unwrap();
         while !start.step(&store, &mut { STEP }).unwrap() {}
-        let consumer = Consumer::started("c".into(), Arc::new(config.clone()), Timestamp(START), start);
+        let consumer = Consumer::started("c".into(), Arc::new(config.clone()), Timestamp(START), &start);
         let effects = Effects::default();
         Self { store, facts, consumer, effects, applied: log.len(), acked: BTreeSet::new() }
     }

@@ -72,7 +72,7 @@ fn steps_of_any_size_find_the_last_message_of_each_subject() {
         let expected = expected.unwrap().unwrap();
         let mut start = Start::new(&replica.store, &config).unwrap();
         assert!(search(&mut start, &replica.store, allowance) >= expected.len() as u64 / allowance);
-        replica.consumer = Consumer::started("c".into(), Arc::new(config), Timestamp(START), start);
+        replica.consumer = Consumer::started("c".into(), Arc::new(config), Timestamp(START), &start);
         assert_eq!(replica.consumer.delivered().stream, expected.first().map_or(MESSAGES, |first| first - 1));
         harness.with(|consumer, ctx| consumer.lead(ctx));
         assert_eq!(delivered(&mut harness), expected, "{filters:?} in steps of {allowance}");

@@ -19,3 +19,4 @@ mod script;
 mod speed;
 mod steps;
 mod transfer;
+mod watchers;

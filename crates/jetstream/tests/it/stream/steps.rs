@@ -261,7 +261,7 @@ fn a_new_source_with_a_filter_reads_only_its_subjects() {
 }
 
 #[test]
-fn a_watcher_is_created_and_refiltered_in_steps() {
+fn a_watcher_is_refiltered_in_steps() {
     let (mut bench, _) = filled(LIMITS);
     for (filter, pending) in [("s.*", 101), ("s.0", 1)] {
         let config = format!(
@@ -269,7 +269,10 @@ fn a_watcher_is_created_and_refiltered_in_steps() {
         );
         let config = serde_json::from_str(&config).unwrap();
         bench.request(Request::CreateConsumer { config, action: ConsumerAction::default(), pedantic: false });
-        begin(&mut bench);
+        // The leader has listed the initial values before it proposes the creation.
+        if pending == 1 {
+            begin(&mut bench);
+        }
         let answers = bench.settle().into_iter().filter_map(|effect| match effect {
             Effect::Reply(_, Ok(Response::Consumer(info))) => Some(info.num_pending),
             _ => None,

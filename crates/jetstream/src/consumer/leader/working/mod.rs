@@ -25,7 +25,7 @@ use crate::consumer::state::definition::Definition;
 use crate::consumer::state::displaced::Displaced;
 use crate::consumer::state::floor::AckFloor;
 use crate::consumer::state::key::Key;
-use crate::consumer::state::progress::{Await, State};
+use crate::consumer::state::progress::{Await, InitialValues, State};
 use crate::consumer::state::replays::ReplayChange;
 use crate::consumer::state::report::Report;
 use crate::consumer::state::update::Update;
@@ -151,6 +151,10 @@ impl WorkingCopy {
         reader: &mut Reader,
     ) -> Result<Option<Message>, Error> {
         self.keys.next_freed(ctx, reader, &self.state)
+    }
+
+    pub(super) fn set_initial(&mut self, initial: Option<InitialValues>) {
+        self.state.initial = initial.map(Box::new);
     }
 
     /// Follows an applied replay.
