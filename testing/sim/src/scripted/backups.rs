@@ -12,6 +12,7 @@ use store::disk::Disk as _;
 use store::stream::Message as Stored;
 
 use super::testbed::{KIB, Testbed};
+use super::watchers;
 use crate::cluster::{Backups, BucketConditions, ObjectStore};
 use crate::message::{ACCOUNT, Message, SYSTEM_ACCOUNT};
 use crate::random::Random;
@@ -133,6 +134,24 @@ fn publishes_do_not_notice_an_outage_and_the_backup_catches_up() {
     bed.api(0, ACCOUNT, "STREAM.DELETE.S", "");
     assert_eq!(finish(&mut bed, "RESTORE", &restore_of("r", "S"))["state"], "completed");
     assert_eq!(messages(&mut bed, "S"), expected);
+}
+
+#[test]
+fn a_restore_lists_initial_values_again_if_they_fit_into_memory() {
+    let mut bed = Testbed::with_backups(1, 1, &backups());
+    watchers::fill_bucket(&mut bed, 1, 5);
+    (0..40).for_each(|number| _ = watchers::watch(&mut bed, &format!("w{number}")));
+    bed.run_for(2 * INTERVAL);
+    bed.api(0, ACCOUNT, "STREAM.DELETE.S", "");
+    for (id, budget, fits) in [("small", 1 << 20, false), ("large", 4 << 20, true)] {
+        let mut settings = engine::Settings::clone(&bed.engine(0).settings());
+        settings.limits.memory_budget = budget;
+        bed.engine(0).reload(settings);
+        let answer = finish(&mut bed, "RESTORE", &restore_of(id, "S"));
+        let is_refused = answer.to_string().contains("its initial values do not fit into memory");
+        assert_eq!((answer["state"] == "completed", is_refused), (fits, !fits), "{answer}");
+    }
+    assert_eq!(bed.api(0, ACCOUNT, "CONSUMER.INFO.S.w39", "")["num_pending"], watchers::KEYS);
 }
 
 #[test]

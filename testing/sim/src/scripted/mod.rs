@@ -25,6 +25,7 @@ mod shard;
 mod starts;
 mod transport;
 mod wal_damage;
+mod watchers;
 mod wiped_majority;
 
 use crate::testbed;
