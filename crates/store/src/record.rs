@@ -90,6 +90,11 @@ pub fn checksum(identity: Identity, position: u64, bytes: &[u8]) -> u64 {
     XxHash3_64::oneshot_with_seed(identity.seed(position, bytes.len() as u32), bytes)
 }
 
+/// The hasher that gives the [`checksum`] of `length` bytes which arrive in parts.
+pub(crate) fn checksum_in_parts(identity: Identity, position: u64, length: u32) -> XxHash3_64 {
+    XxHash3_64::with_seed(identity.seed(position, length))
+}
+
 /// Appends a frame around `body`, which is not empty and shorter than 4 GiB, to `out`.
 pub fn encode(out: &mut Vec<u8>, identity: Identity, position: u64, body: &[u8]) {
     let start = begin(out);

@@ -48,6 +48,7 @@ impl Capture<'_> {
             self.checkpoints.journal.add_obsolete(old.map_or(0, |old| old.len()));
         }
         let base = self.checkpoints.needs_base || self.checkpoints.journal.needs_new_base();
+        self.checkpoints.scrub.take_if(|_| base);
         // Compaction waits for repairs: it would stop at the same unreadable message every time.
         let Checkpoints { pins, next_block, .. } = self.checkpoints;
         let plans = match self.blocks.next_damaged() {

@@ -5,7 +5,10 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::compact::{self, Compactions, Plan};
+use crate::crypt::{NONCE_BYTES, OVERHEAD_BYTES};
 use crate::disk::{File, Open};
 use crate::stream::Error;
 use crate::stream::file::files::block_file::BlockFile;
@@ -13,10 +16,9 @@ use crate::stream::file::files::reader::encode_index;
 use crate::stream::file::files::shared::{
     CHECKPOINT, CHECKPOINT_NEW, Shared, missing_name, overwrite, write_new,
 };
+use crate::stream::file::format::frames::write_frame;
 use crate::stream::file::format::index::Index;
-use crate::stream::file::format::journal::{
-    ENCRYPTED, ENCRYPTED_WITH_KEY, Garbage, Journal, PLAIN, Record, put_frame,
-};
+use crate::stream::file::format::journal::{ENCRYPTED, ENCRYPTED_WITH_KEY, Garbage, Journal, PLAIN, Record};
 use crate::stream::file::format::record;
 use crate::stream::file::runs::schedule::RunWork;
 
@@ -58,17 +60,20 @@ pub(crate) struct Outcome {
     pub runs: RunWork,
 }
 
-/// Encodes a record's body, encrypted if the stream has a key.
-fn encode_body(shared: &Shared, number: u64, record: &Record) -> Result<Vec<u8>, Error> {
-    let mut body = vec![PLAIN];
-    if let Some(envelope) = shared.envelope.filter(|_| shared.key.is_some()) {
-        body[0] = if record.base { ENCRYPTED_WITH_KEY } else { ENCRYPTED };
-        if record.base {
-            body.extend_from_slice(&envelope);
-        }
-    }
-    body.extend_from_slice(&shared.encrypt(&body_aad(number), record.encode())?);
-    Ok(body)
+/// Encodes a record's body in parts. Only encryption, if the stream has a key, copies its items.
+fn encode_body(shared: &Shared, number: u64, record: &Record) -> Result<Vec<Bytes>, Error> {
+    let mut parts = record.encode_in_parts();
+    let (Some(key), Some(envelope)) = (&shared.key, &shared.envelope) else {
+        parts.insert(0, Bytes::from_static(&[PLAIN]));
+        return Ok(parts);
+    };
+    let head = if record.base { [&[ENCRYPTED_WITH_KEY], &envelope[..]].concat() } else { vec![ENCRYPTED] };
+    let mut body = Vec::with_capacity(OVERHEAD_BYTES + parts.iter().map(Bytes::len).sum::<usize>());
+    body.resize(NONCE_BYTES, 0);
+    parts.iter().for_each(|part| body.extend_from_slice(part));
+    key.encrypt_tail(body_aad(number).as_bytes(), &mut body, 0)
+        .map_err(|error| Error::Failed { reason: error.to_string() })?;
+    Ok(vec![head.into(), body.into()])
 }
 
 /// The associated data of an encrypted body.
@@ -154,21 +159,24 @@ impl Work {
 /// Appends a record durably. A base replaces the file.
 pub(crate) fn write_record(shared: &Shared, journal: Journal, record: &Record) -> Result<Journal, Error> {
     let number = journal.next;
-    let mut bytes = Vec::new();
-    let sum = put_frame(shared.identity, number, &encode_body(shared, number, record)?, &mut bytes);
-    let length = bytes.len() as u64;
-    let path = shared.path(CHECKPOINT);
-    if record.base {
+    let body = encode_body(shared, number, record)?;
+    let (path, new) = (shared.path(CHECKPOINT), shared.path(CHECKPOINT_NEW));
+    let (file, mut len) = if record.base {
         shared.sync_key()?;
-        let new = shared.path(CHECKPOINT_NEW);
-        write_new(shared, &new, &bytes)?;
+        (shared.create(&new)?, 0)
+    } else {
+        (shared.disk.open(&path, Open::Write)?, journal.len)
+    };
+    let sum = write_frame(shared.identity, number, &body, |piece| {
+        file.write_at(piece, len).map(|()| len += piece.len() as u64)
+    })?;
+    file.sync()?;
+    drop(file);
+    if record.base {
         shared.disk.rename(&new, &path)?;
         shared.disk.sync_dir(&shared.dir)?;
         shared.sync_parent_dirs()?;
-        return Ok(Journal { len: length, base: length, next: number + 1, sum, obsolete: 0 });
+        return Ok(Journal { len, base: len, next: number + 1, sum, obsolete: 0 });
     }
-    let file = shared.disk.open(&path, Open::Write)?;
-    file.write_at(&bytes, journal.len)?;
-    file.sync()?;
-    Ok(Journal { len: journal.len + length, next: number + 1, sum, ..journal })
+    Ok(Journal { len, next: number + 1, sum, ..journal })
 }

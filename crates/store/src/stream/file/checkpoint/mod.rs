@@ -13,6 +13,7 @@ use self::snapshot::Pins;
 use crate::stream::Items;
 use crate::stream::file::blocks::Blocks;
 use crate::stream::file::blocks::write_ahead::WriteAhead;
+use crate::stream::file::format::frames::Scan;
 use crate::stream::file::format::journal::{Garbage, Journal};
 use crate::stream::file::runs::schedule::Runs;
 
@@ -33,6 +34,8 @@ pub(crate) struct Checkpoints {
     pub is_compaction_stale: bool,
     /// The number of a block that the next checkpoint rewrites, because the volume is short of space.
     pub requested_compaction: Option<u64>,
+    /// The unfinished scrub of the file.
+    pub scrub: Option<Box<Scan>>,
     pub pins: Pins,
     pub runs: Runs,
     /// A block may hold an erased message that no checkpoint has overwritten yet.

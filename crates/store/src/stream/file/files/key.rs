@@ -6,7 +6,8 @@ use std::sync::Arc;
 use super::shared::{CHECKPOINT, KEY, KEY_NEW, Shared, write_key};
 use crate::crypt::{self, ENVELOPE_BYTES, Envelope, FileKey, Keyring};
 use crate::disk;
-use crate::stream::file::format::journal::{self, ENCRYPTED_WITH_KEY, Frames};
+use crate::stream::file::format::frames::{Frames, frames};
+use crate::stream::file::format::journal::ENCRYPTED_WITH_KEY;
 use crate::stream::{Damage, Error};
 
 const NO_KEYRING: &str = "the stream is encrypted and no key is configured";
@@ -66,7 +67,7 @@ pub(crate) fn peek(shared: &Shared) -> disk::Result<Option<FileKey>> {
     if let Some(key) = read(shared, KEY)?.chunks(ENVELOPE_BYTES).find_map(open) {
         return Ok(Some(key));
     }
-    Ok(spare(&journal::frames(shared.identity, &read(shared, CHECKPOINT)?)).and_then(open))
+    Ok(spare(&frames(shared.identity, &read(shared, CHECKPOINT)?)).and_then(open))
 }
 
 fn unwrap(keyring: &Keyring, context: &str, copies: &[&[u8]]) -> Result<FileKey, Error> {

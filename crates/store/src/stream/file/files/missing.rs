@@ -4,7 +4,8 @@
 
 use super::shared::{Name, Shared, block_name, missing_name, parse_name, write_new};
 use crate::stream::Error;
-use crate::stream::file::format::journal::{Record, frames, put_frame};
+use crate::stream::file::format::frames::{frames, put_frame};
+use crate::stream::file::format::journal::Record;
 
 pub(crate) fn write(shared: &Shared, number: u64, record: &Record) -> Result<(), Error> {
     let (name, mut bytes) = (missing_name(number), Vec::new());

@@ -18,19 +18,16 @@ use codec::{Put, Reader};
 
 use super::encoding::Malformed;
 use super::meta::BlockMeta;
-use super::record::{u32_at, u64_at};
 use crate::Timestamp;
-use crate::record::{Identity, checksum};
 
-const MAGIC: u32 = u32::from_le_bytes(*b"MyCp");
-/// The length of a record's header.
-const HEADER: usize = 24;
 const VERSION: u8 = 1;
 /// A record that ends with [`Hints`]. Only a stream with runs has any.
 const VERSION_WITH_HINTS: u8 = 2;
 const BASE: u8 = 1;
 /// Deltas may take this many bytes before the file is replaced, however small the base is.
 const DELTA_BYTES_MIN: u64 = 16 << 10;
+/// An item of this size is written from where it is.
+const SHARED_ITEM_BYTES: usize = 256;
 
 /// The tag of an unencrypted record body.
 pub(crate) const PLAIN: u8 = 0;
@@ -119,85 +116,13 @@ pub(crate) struct Live {
     pub bytes: u64,
 }
 
-/// A verified record whose body is not decoded yet.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Frame {
-    pub number: u64,
-    pub sum: u64,
-    pub body: Vec<u8>,
-}
-
-/// The result of scanning a checkpoint file.
-#[derive(Debug, Default)]
-pub(crate) struct Frames {
-    /// In ascending order of number.
-    pub frames: Vec<Frame>,
-    /// The offset of the last valid record.
-    pub last: u64,
-    /// The end of the last valid record.
-    pub len: u64,
-    /// The length of the first record, with its copy.
-    pub first: u64,
-    /// A record is missing: it and its copy could not be read.
-    pub damaged: bool,
-    /// One copy of a record before the end is unreadable, through damage or because the last write was torn.
-    pub has_bad_copy: bool,
-}
-
-/// Appends a record and its copy. Returns its checksum.
-pub(crate) fn put_frame(identity: Identity, number: u64, body: &[u8], out: &mut Vec<u8>) -> u64 {
-    let (start, sum) = (out.len(), checksum(identity, number, body));
-    out.extend_from_slice(&MAGIC.to_le_bytes());
-    out.extend_from_slice(&(body.len() as u32).to_le_bytes());
-    out.extend_from_slice(&number.to_le_bytes());
-    out.extend_from_slice(&sum.to_le_bytes());
-    out.extend_from_slice(body);
-    out.extend_from_within(start..);
-    sum
-}
-
-fn frame_at(identity: Identity, bytes: &[u8]) -> Option<(Frame, usize)> {
-    let (magic, length) = (u32_at(bytes, 0)?, u32_at(bytes, 4)? as usize);
-    let (number, sum) = (u64_at(bytes, 8)?, u64_at(bytes, 16)?);
-    let end = HEADER.checked_add(length)?;
-    let body = bytes.get(HEADER..end)?;
-    (magic == MAGIC && sum == checksum(identity, number, body))
-        .then(|| (Frame { number, sum, body: body.to_vec() }, end))
-}
-
-/// Finds the records in a file's content.
-pub(crate) fn frames(identity: Identity, bytes: &[u8]) -> Frames {
-    let mut found = Frames::default();
-    let (mut at, mut has_skipped) = (0, false);
-    while at < bytes.len() {
-        let Some((frame, length)) = frame_at(identity, &bytes[at..]) else {
-            has_skipped = true;
-            let magic = MAGIC.to_le_bytes();
-            let next = bytes[at + 1..].windows(magic.len()).position(|window| window == magic);
-            let Some(next) = next else { break };
-            at += 1 + next;
-            continue;
-        };
-        at += length;
-        found.has_bad_copy |= std::mem::take(&mut has_skipped);
-        let last = found.frames.last().map(|frame| frame.number);
-        if last != Some(frame.number) {
-            found.last = (at - length) as u64;
-        }
-        if last.is_none_or(|last| last < frame.number) {
-            found.damaged |= last.is_some_and(|last| last + 1 != frame.number);
-            found.frames.push(frame);
-        }
-        found.len = at as u64;
-        if found.frames.len() == 1 {
-            found.first = found.len;
-        }
-    }
-    found
-}
-
 impl Record {
     pub(crate) fn encode(&self) -> Vec<u8> {
+        self.encode_in_parts().concat()
+    }
+
+    /// The encoding, without copies of large items.
+    pub(crate) fn encode_in_parts(&self) -> Vec<Bytes> {
         let version = if self.hints == Hints::default() { VERSION } else { VERSION_WITH_HINTS };
         let mut out = vec![version, if self.base { BASE } else { 0 }];
         for number in [self.applied, self.last_sequence, self.next_block] {
@@ -217,15 +142,23 @@ impl Record {
         put_sequences(&mut out, &self.dead);
         put_sequences(&mut out, &self.erase);
         out.put_varint(self.items.len() as u64);
+        let mut parts = Vec::new();
         for (name, value) in &self.items {
             out.put_string(name.as_bytes());
             out.push(u8::from(value.is_some()));
-            out.put_string(value.as_deref().unwrap_or_default());
+            match value {
+                Some(value) if value.len() >= SHARED_ITEM_BYTES => {
+                    out.put_varint(value.len() as u64);
+                    parts.extend([std::mem::take(&mut out).into(), value.clone()]);
+                }
+                _ => out.put_string(value.as_deref().unwrap_or_default()),
+            }
         }
         if version == VERSION_WITH_HINTS {
             put_hints(&mut out, &self.hints);
         }
-        out
+        parts.push(out.into());
+        parts
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
@@ -341,6 +274,8 @@ fn sequences(reader: &mut Reader<'_>) -> Result<Sequences, Malformed> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::record::Identity;
+    use crate::stream::file::format::frames::{frames, put_frame};
 
     fn sample() -> Record {
         let meta = |number, index| BlockMeta {

@@ -3,6 +3,7 @@
 pub(super) mod bitmap;
 pub(super) mod chunk;
 pub(super) mod encoding;
+pub(super) mod frames;
 pub(super) mod index;
 pub(super) mod index_file;
 pub(super) mod journal;

@@ -7,15 +7,15 @@ use hashbrown::{HashMap, HashSet};
 
 use crate::Timestamp;
 use crate::crypt::ENVELOPE_BYTES;
-use crate::disk::Open;
+use crate::disk::{File, Open};
+use crate::record::checksum;
 use crate::stream::file::checkpoint::job::body_aad;
 use crate::stream::file::files::shared::{
-    CHECKPOINT, KEY, Name, Shared, block_name, missing_name, overwrite,
+    CHECKPOINT, KEY, Name, Shared, block_name, missing_name, overwrite, read,
 };
 use crate::stream::file::files::{key, missing};
-use crate::stream::file::format::journal::{
-    self, ENCRYPTED_WITH_KEY, Frame, Frames, Garbage, Hints, Journal, PLAIN, Record,
-};
+use crate::stream::file::format::frames::{Frame, Frames, PIECE_BYTES, Scan};
+use crate::stream::file::format::journal::{ENCRYPTED_WITH_KEY, Garbage, Hints, Journal, PLAIN, Record};
 use crate::stream::file::format::meta::BlockMeta;
 use crate::stream::{Damage, Error, Items};
 
@@ -40,12 +40,18 @@ pub(super) struct History {
 impl History {
     pub(super) fn read(shared: &mut Shared, names: &[Name]) -> Result<Self, Error> {
         let path = shared.path(CHECKPOINT);
-        let (bytes, missing) = match shared.read_all(&path) {
-            Ok(bytes) => (bytes, false),
-            Err(error) if error.is_not_found() => (Vec::new(), true),
-            Err(error) => return Err(error.into()),
+        let file = match shared.disk.open(&path, Open::Read) {
+            Err(error) if error.is_not_found() => None,
+            opened => Some(opened?),
         };
-        let found = journal::frames(shared.identity, &bytes);
+        let (missing, length) = (file.is_none(), file.as_ref().map_or(Ok(0), |file| file.len())?);
+        let mut scan = Scan::new(shared.identity, length, PIECE_BYTES as u64);
+        let mut piece = Vec::new();
+        while let Some((file, (at, length))) = file.as_deref().zip(scan.wanted()) {
+            piece = read(file, at, length)?;
+            scan.feed(&piece);
+        }
+        let found = scan.found;
         let spare = key::spare(&found);
         let has_blocks = names.iter().any(|name| matches!(name, Name::Block(_)));
         let is_new = missing && (!has_blocks || shared.options.is_replayed);
@@ -63,19 +69,9 @@ impl History {
         } else {
             key::open(shared, spare)?
         };
-        let is_confirmed = is_confirmed(shared, &found, bytes.len(), spare);
+        let is_confirmed = is_confirmed(shared, &found, length, spare);
         if !missing && !is_confirmed {
-            // The process may have died between writing a record and syncing it, and the recovered state must
-            // survive. The record is rewritten because, after a failed sync, another sync alone would not
-            // write the cached pages.
-            let file = shared.disk.open(&path, Open::Write)?;
-            if found.len < bytes.len() as u64 {
-                file.set_len(found.len)?;
-            }
-            if let Some(last) = bytes.get(found.last as usize..found.len as usize) {
-                file.write_at(last, found.last)?;
-            }
-            file.sync()?;
+            make_durable(&*shared.disk.open(&path, Open::Write)?, &found, length, &piece)?;
         }
         let mut history = Self {
             last: Record { next_block: 1, ..Record::default() },
@@ -94,8 +90,8 @@ impl History {
         if found.damaged {
             history.report("a record and its copy are damaged");
         }
-        for frame in &found.frames {
-            history.replay(shared, frame)?;
+        if let Some(file) = file {
+            found.frames.into_iter().try_for_each(|frame| history.replay(shared, &*file, frame))?;
         }
         if history.has_base {
             history.journal = Journal { len: found.len, base: found.first, ..history.journal };
@@ -110,8 +106,8 @@ impl History {
         self.damage.push(Damage { file: CHECKPOINT.to_owned(), sequences: None, reason: reason.to_owned() });
     }
 
-    fn replay(&mut self, shared: &Shared, frame: &Frame) -> Result<(), Error> {
-        let Some(record) = decode_record(shared, frame)? else {
+    fn replay(&mut self, shared: &Shared, file: &dyn File, mut frame: Frame) -> Result<(), Error> {
+        let Some(record) = decode_record(shared, file, &mut frame)? else {
             self.report(&format!("record {} cannot be decoded", frame.number));
             return Ok(());
         };
@@ -232,24 +228,50 @@ impl History {
 /// Whether a file of this length holds exactly the checkpoint that is known to be durable. A checkpoint is
 /// written after its files are synced. Only the key file may have been replaced since, which the copy in the
 /// base reveals.
-fn is_confirmed(shared: &Shared, found: &Frames, length: usize, spare: Option<&[u8]>) -> bool {
+fn is_confirmed(shared: &Shared, found: &Frames, length: u64, spare: Option<&[u8]>) -> bool {
     let last = found.frames.last().map_or(0, |frame| frame.sum);
-    let is_whole = found.len == length as u64 && !found.damaged && !found.has_bad_copy;
+    let is_whole = found.len == length && !found.damaged && !found.has_bad_copy;
     let envelope = shared.envelope.as_ref().map(<[u8; ENVELOPE_BYTES]>::as_slice);
     is_whole && last != 0 && last == shared.options.confirmed && spare == envelope
 }
 
-fn decode_record(shared: &Shared, frame: &Frame) -> Result<Option<Record>, Error> {
-    let Some((form, body)) = frame.body.split_first() else { return Ok(None) };
+/// The process may have died between writing a record and syncing it, and the recovered state must survive. The record is
+/// rewritten because, after a failed sync, another sync alone would not write the cached pages. A small file is all in
+/// its `last_piece`.
+fn make_durable(file: &dyn File, found: &Frames, length: u64, last_piece: &[u8]) -> Result<(), Error> {
+    if found.len < length {
+        file.set_len(found.len)?;
+    }
+    for at in (found.last..found.len).step_by(PIECE_BYTES) {
+        let count = PIECE_BYTES.min((found.len - at) as usize);
+        if last_piece.len() as u64 == length {
+            file.write_at(&last_piece[at as usize..][..count], at)?;
+        } else {
+            file.write_at(&read(file, at, count)?, at)?;
+        }
+    }
+    Ok(file.sync()?)
+}
+
+/// Only one large body is in memory at a time.
+fn decode_record(shared: &Shared, file: &dyn File, frame: &mut Frame) -> Result<Option<Record>, Error> {
+    let mut body = std::mem::take(&mut frame.body);
+    if body.len() < frame.length {
+        body = read(file, frame.at, frame.length)?;
+        if checksum(shared.identity, frame.number, &body) != frame.sum {
+            return Err(Error::Failed { reason: "the checkpoint file changed while it was read".to_owned() });
+        }
+    }
+    let Some((form, body)) = body.split_first_mut() else { return Ok(None) };
     if *form == PLAIN {
         return Ok(Record::decode(body).ok());
     }
-    if shared.key.is_none() {
+    let Some(key) = &shared.key else {
         let reason = "the stream is encrypted and its key is lost or not configured".to_owned();
         return Err(Error::Damaged(Damage { file: KEY.to_owned(), sequences: None, reason }));
-    }
+    };
     let skip = if *form == ENCRYPTED_WITH_KEY { ENVELOPE_BYTES } else { 0 };
-    let Some(encrypted) = body.get(skip..) else { return Ok(None) };
-    let plain = shared.decrypt(&body_aad(frame.number), encrypted.to_vec());
-    Ok(plain.and_then(|plain| Record::decode(&plain).ok()))
+    let Some(encrypted) = body.get_mut(skip..) else { return Ok(None) };
+    let plain = key.decrypt_in_place(body_aad(frame.number).as_bytes(), encrypted).ok();
+    Ok(plain.and_then(|plain| Record::decode(plain).ok()))
 }

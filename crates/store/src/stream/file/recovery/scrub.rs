@@ -3,13 +3,14 @@
 //! Indexes and the checkpoint file are rewritten from memory by the next checkpoint. A replica marks damaged
 //! messages for repair. A sole copy only reports them, because a person may still put the file right.
 
+use crate::disk::Open;
 use crate::stream::file::blocks::block::IndexLocation;
 use crate::stream::file::blocks::{Blocks, READ_AHEAD};
 use crate::stream::file::checkpoint::Checkpoints;
 use crate::stream::file::files::reader::{BlockReader, parse_index};
 use crate::stream::file::files::shared::CHECKPOINT;
+use crate::stream::file::format::frames::Scan;
 use crate::stream::file::format::index::Detail;
-use crate::stream::file::format::journal;
 use crate::stream::meter::PauseAt;
 use crate::stream::{Damage, Error};
 
@@ -28,7 +29,10 @@ impl Scrub<'_> {
         while *budget > 0 {
             let at = self.blocks.position_from(*cursor);
             let Some(last) = self.blocks.list.get(at).map(|block| block.meta.last) else {
-                self.scrub_checkpoint()?;
+                if !self.scrub_checkpoint(budget)? {
+                    self.blocks.meter.check(pause)?;
+                    continue;
+                }
                 self.blocks.release_cursor();
                 *cursor = 0;
                 return Ok(true);
@@ -102,24 +106,34 @@ impl Scrub<'_> {
         self.blocks.note(Damage { sequences: None, reason, ..damage });
     }
 
-    fn scrub_checkpoint(&mut self) -> Result<(), Error> {
+    /// Verifies one piece of the checkpoint file. Returns false if more remain.
+    fn scrub_checkpoint(&mut self, budget: &mut usize) -> Result<bool, Error> {
         let (shared, expected) = (&self.blocks.shared, self.checkpoints.journal);
         if self.checkpoints.running.is_some() || self.checkpoints.needs_base || expected.base == 0 {
-            return Ok(());
+            return Ok(true);
         }
-        let is_damaged = match self.blocks.read_file(shared.path(CHECKPOINT)) {
-            Ok(bytes) => {
-                let found = journal::frames(shared.identity, &bytes);
-                found.has_bad_copy || found.damaged || found.len != expected.len
+        let scan =
+            self.checkpoints.scrub.get_or_insert_with(|| Scan::new(shared.identity, expected.len, 0).into());
+        let (path, wanted) = (shared.path(CHECKPOINT), scan.wanted().unwrap_or_default());
+        let file = shared.disk.open(&path, Open::Read).map_err(Error::from);
+        let is_damaged = match file.and_then(|file| self.blocks.read(&file, || path, wanted, 0)) {
+            Ok(piece) => {
+                scan.feed(&piece);
+                if scan.wanted().is_some() {
+                    *budget = budget.saturating_sub(piece.len());
+                    return Ok(false);
+                }
+                !scan.is_intact()
             }
             Err(Error::Disk(error)) => error.is_not_found(),
             Err(cold) => return Err(cold),
         };
+        self.checkpoints.scrub = None;
         if is_damaged {
             self.checkpoints.needs_base = true;
             let reason = "a record is damaged; the next checkpoint rewrites the file".to_owned();
             self.blocks.note(Damage { file: CHECKPOINT.to_owned(), sequences: None, reason });
         }
-        Ok(())
+        Ok(true)
     }
 }
