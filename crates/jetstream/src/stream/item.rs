@@ -25,7 +25,7 @@ pub(crate) enum Item {
     Baselines,
     Config,
     Consumer(Box<str>),
-    /// The message ids up to this sequence that one checkpoint has added, at 32 bytes each: half the SHA-256, the sequence
+    /// A run of message ids that ends at this sequence, at 32 bytes each: half the SHA-256, the sequence
     /// and the time.
     Ids(u64),
     /// Marks a checkpoint of the first release, which reads message ids from the messages.

@@ -112,7 +112,7 @@ async fn ids_have_filled_the_working_memory() {
         let mut js = JetStream::connect(&server).await;
         js.stream(json!({"name": "S", "duplicate_window": HOUR})).await;
         let mut ack = Value::Null;
-        for id in 0..1000 {
+        for id in 0..2000 {
             ack = js.publish_with("S", &[("Nats-Msg-Id", &id.to_string())], "x").await;
         }
         assert!(ack.to_string().contains(remedy), "{ack}");

@@ -67,15 +67,15 @@ async fn store_ids(js: &mut JetStream, count: usize) -> usize {
 
 #[tokio::test]
 async fn accounts_that_have_filled_the_memory_with_ids_do_not_stop_a_modest_one() {
-    // The budget has room for 20,480 ids.
+    // The budget has room for about 45,000 ids.
     let server = start("2MiB", "max_memory_store: 0, max_buffered_size: 8MB").await;
     let mut stored = Vec::new();
-    for (user, count) in [("a", 11_000), ("b", 2000), ("c", 1000), ("modest", 300)] {
+    for (user, count) in [("a", 24_000), ("b", 5000), ("c", 1000), ("modest", 300)] {
         stored.push(store_ids(&mut tenant(&server, user).await, count).await);
     }
-    assert_eq!(memory(&server, "message_ids", "B").await, stored[1] as u64 * 96);
-    // The streams' indexes take a few bytes too.
-    assert_eq!(Vec::from_iter(stored.iter().map(|ids| ids.next_multiple_of(10))), [10_240, 1710, 320, 300]);
+    let expected = [21_000..23_000, 3000..4200, 500..700, 300..301];
+    assert!(stored.iter().zip(expected).all(|(ids, range)| range.contains(ids)), "{stored:?}");
+    assert!(memory(&server, "message_ids", "A").await <= stored[0] as u64 * 46);
 }
 
 #[tokio::test]

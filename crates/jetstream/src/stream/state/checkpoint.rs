@@ -185,10 +185,8 @@ impl ReplicatedState {
                 serde_json::from_slice(item).map_err(|error| unreadable(&Item::Baselines.name(), error))?,
             );
         }
-        for (name, run) in with_prefix(items, IDS_PREFIX) {
-            if !self.dedupe.restore(run) {
-                return Err(truncated(name));
-            }
+        if !self.dedupe.restore(&Vec::from_iter(with_prefix(items, IDS_PREFIX).map(|(_, run)| run))) {
+            return Err(truncated(IDS_PREFIX));
         }
         if is_damaged || Item::IdsInMessages.find(items).is_some() {
             self.read_ids()?;
@@ -294,8 +292,8 @@ impl ReplicatedState {
         items.extend(self.notes.encode().map(|item| (Item::Notes, item)));
         items.extend(self.unindexed_ttls_item());
         items.extend(self.lineages.encode().map(|item| (Item::Lineages, item)));
-        let ids = self.dedupe.run(0, self.store.state().last_sequence);
-        items.extend(ids.map(|(last, run)| (Item::Ids(last), run)));
+        let ids = self.dedupe.runs(0, self.store.state().last_sequence);
+        items.extend(ids.into_iter().map(|(last, run)| (Item::Ids(last), run)));
         for (id, consumer) in self.consumers.iter_with_ids() {
             items.push((Item::Consumer(consumer.name().into()), encode_consumer(id, consumer)));
         }

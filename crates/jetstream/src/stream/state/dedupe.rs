@@ -1,7 +1,7 @@
 //! The deduplication window: the ids of applied messages. The leader tracks the ids of pending ones itself.
 //!
-//! An id outlives its message, so checkpoints hold the window. Each adds one item, a *run*, with the ids since the
-//! previous checkpoint, and removes the runs that have expired. A run is a series of little-endian records:
+//! An id outlives its message, so checkpoints hold the window. Each adds the ids since the previous checkpoint as items
+//! called *runs*, and removes the runs that have expired. A run is a series of little-endian records:
 //!
 //! ```text
 //! first 16 bytes of its SHA-256 | sequence u64 | time i64
@@ -9,32 +9,36 @@
 //!
 //! The digest gives all ids the same size, and keeps the id of an erased message from being stored in clear.
 
+mod index;
+mod paged;
+mod records;
+
 use std::collections::VecDeque;
 use std::hash::BuildHasher;
 use std::time::Duration;
 
 use budget::Purpose;
-use bytes::{Buf, BufMut, Bytes};
-use hashbrown::{DefaultHashBuilder, HashTable};
+use bytes::Bytes;
+use hashbrown::DefaultHashBuilder;
 use sha2::{Digest as _, Sha256};
 use store::Timestamp;
 
+use self::index::Index;
+use self::records::{Records, SEEN_BYTES, Seen};
 use crate::limits::Limits;
 
 /// Most ids in one window: 2 GiB of the 4 GiB that a checkpoint can hold.
 const IDS_MAX: usize = 1 << 26;
 /// Ids that a stream may always have, however short memory is.
 const IDS_FREE: usize = 128;
-/// Memory per id: its entry, its index slot, spare capacity, and the store's copy of the checkpoint item.
-const ID_MEMORY_BYTES: u64 = 96;
+/// Most memory per id of a large window: its record, which the store shares, and its part of the index.
+const ID_MEMORY_BYTES: u64 = 44;
 /// Ids that expire at each insertion, so that one publish never pays for a long pause.
 const EXPIRE_PER_INSERT: usize = 64;
 /// Ids that expire at one timeout, for the same reason.
-const EXPIRE_PER_TIMEOUT: usize = 16_384;
+const EXPIRE_PER_TIMEOUT: usize = 4096;
 /// How long expired ids may stay in memory, so that one timeout frees many.
 const EXPIRE_WITHIN: Duration = Duration::from_secs(1);
-/// Length of an id in a run.
-const SEEN_BYTES: usize = 32;
 /// Disk space per id. A checkpoint stores each record twice, and the old file remains while a new one is written.
 const ID_DISK_BYTES: u64 = 4 * SEEN_BYTES as u64;
 
@@ -49,23 +53,14 @@ impl IdDigest {
     }
 }
 
-#[derive(Debug, Clone, Copy)]
-struct Seen {
-    digest: IdDigest,
-    sequence: u64,
-    timestamp: Timestamp,
-}
-
 /// The message ids of one stream within its `duplicate_window`.
 #[derive(Debug, Default)]
 pub(crate) struct Dedupe {
     window: Duration,
     /// Ascending by sequence. An id that was reused after it had expired may occur twice.
-    order: VecDeque<Seen>,
-    /// The number of the first entry of `order`. Entries are numbered consecutively, with wrap-around.
-    first: u32,
-    /// Number of the newest entry with each digest.
-    by_digest: HashTable<u32>,
+    records: Records,
+    /// Finds the newest record with each digest.
+    index: Index,
     hasher: DefaultHashBuilder,
     /// Runs of the last checkpoint by their last sequence, ascending.
     runs: VecDeque<u64>,
@@ -84,133 +79,125 @@ impl Dedupe {
 
     /// Sequence of the message that had this id within the window.
     pub(crate) fn find(&self, digest: IdDigest, now: Timestamp) -> Option<u64> {
-        let seen = |number: &u32| &self.order[number.wrapping_sub(self.first) as usize];
-        let number = self.by_digest.find(self.hasher.hash_one(digest), |at| seen(at).digest == digest)?;
-        (now < self.end(seen(number))).then_some(seen(number).sequence)
+        let seen = self.records.get(self.position(digest)?);
+        (now < self.end(seen)).then_some(seen.sequence)
     }
 
     /// The sequence of the newest id; zero if there is none.
     pub(crate) fn newest(&self) -> u64 {
-        self.order.back().map_or(0, |seen| seen.sequence)
+        self.records.back().map_or(0, |seen| seen.sequence)
     }
 
     /// Whether further ids must be refused until some have expired. `pending` counts the proposed ones.
     pub(crate) fn is_full(&self, limits: &Limits, pending: usize) -> bool {
-        let ids = self.order.len() + pending;
+        let ids = self.records.len() + pending;
         ids >= IDS_MAX
             || (ids >= IDS_FREE
                 && !limits.has_memory(Purpose::MessageIds, (pending as u64 + 1) * ID_MEMORY_BYTES))
     }
 
-    /// Estimated memory of the window.
+    /// The memory of the window.
     pub(crate) fn bytes(&self) -> u64 {
-        self.order.len() as u64 * ID_MEMORY_BYTES
+        (self.records.bytes() + self.index.bytes()) as u64
     }
 
     /// Estimated disk space of the window in a file stream's checkpoints.
     pub(crate) fn disk_bytes(&self) -> u64 {
-        self.order.len() as u64 * ID_DISK_BYTES
+        self.records.len() as u64 * ID_DISK_BYTES
     }
 
     /// Remembers the id of a message.
     pub(crate) fn insert(&mut self, id: &[u8], sequence: u64, timestamp: Timestamp) {
-        if !self.window.is_zero() {
-            self.expire(timestamp, EXPIRE_PER_INSERT);
-            self.push(Seen { digest: IdDigest::of(id), sequence, timestamp });
+        if self.window.is_zero() {
+            return;
+        }
+        self.expire(timestamp, EXPIRE_PER_INSERT);
+        // After the loss of a checkpoint, the log repeats messages that the store still has.
+        if sequence > self.newest() {
+            let digest = IdDigest::of(id);
+            self.add_to_index(digest);
+            self.records.push_back(Seen { digest, sequence, timestamp });
         }
     }
 
     /// When `handle_timeout` is due.
     pub(crate) fn poll_timeout(&self) -> Option<Timestamp> {
-        self.order.front().map(|oldest| self.end(oldest).saturating_add(EXPIRE_WITHIN))
+        self.records.front().map(|oldest| self.end(oldest).saturating_add(EXPIRE_WITHIN))
     }
 
     /// Frees expired ids on an idle stream.
     pub(crate) fn handle_timeout(&mut self, now: Timestamp) {
         self.expire(now, EXPIRE_PER_TIMEOUT);
-        let Self { order, first, by_digest, hasher, .. } = self;
-        if order.len() < order.capacity() / 4 {
-            order.shrink_to_fit();
-            by_digest.shrink_to_fit(|at| hasher.hash_one(order[at.wrapping_sub(*first) as usize].digest));
-        }
     }
 
     /// Whether the last checkpoint has a run whose ids have all expired.
     pub(crate) fn has_expired_run(&self) -> bool {
-        self.runs.front().is_some_and(|last| self.order.front().is_none_or(|oldest| *last < oldest.sequence))
+        self.runs
+            .front()
+            .is_some_and(|last| self.records.front().is_none_or(|oldest| *last < oldest.sequence))
     }
 
-    /// The changes for a checkpoint, by each run's last sequence: `None` for expired runs, then the new run.
+    /// The changes for a checkpoint, by each run's last sequence: `None` for expired runs, then the new ones.
     pub(crate) fn changes(&mut self, last_sequence: u64) -> Vec<(u64, Option<Bytes>)> {
         let mut changes = Vec::new();
         while self.has_expired_run() {
             changes.extend(self.runs.pop_front().map(|last| (last, None)));
         }
-        if let Some((last, run)) = self.run(self.runs.back().copied().unwrap_or(0), last_sequence) {
+        self.records.close();
+        for (last, run) in self.runs(self.runs.back().copied().unwrap_or(0), last_sequence) {
             self.runs.push_back(last);
             changes.push((last, Some(run)));
         }
         changes
     }
 
-    /// Encodes the ids of the sequences above `after` and up to `up_to`. Also returns the last of those sequences.
-    pub(crate) fn run(&self, after: u64, up_to: u64) -> Option<(u64, Bytes)> {
-        let behind = |sequence: u64| self.order.partition_point(|seen| seen.sequence <= sequence);
-        let range = behind(after)..behind(up_to);
-        let last = self.order[range.clone().next_back()?].sequence;
-        let mut run = Vec::with_capacity(range.len() * SEEN_BYTES);
-        for seen in self.order.range(range) {
-            run.put_slice(&seen.digest.0);
-            run.put_u64_le(seen.sequence);
-            run.put_i64_le(seen.timestamp.0);
-        }
-        Some((last, run.into()))
+    /// The ids of the sequences above `after` and up to `up_to`, as runs with their last sequences.
+    pub(crate) fn runs(&self, after: u64, up_to: u64) -> Vec<(u64, Bytes)> {
+        self.records.runs(self.records.count_up_to(after)..self.records.count_up_to(up_to))
     }
 
-    /// Reads a run; the oldest comes first. False if it cannot be read.
-    pub(crate) fn restore(&mut self, mut run: &[u8]) -> bool {
-        while run.len() >= SEEN_BYTES {
-            let mut digest = IdDigest::default();
-            run.copy_to_slice(&mut digest.0);
-            self.push(Seen { digest, sequence: run.get_u64_le(), timestamp: Timestamp(run.get_i64_le()) });
+    /// Replaces the ids with those of these runs, of which the oldest comes first. False if one cannot be read.
+    pub(crate) fn restore(&mut self, runs: &[&Bytes]) -> bool {
+        let index = Index::with_capacity(runs.iter().map(|run| run.len() / SEEN_BYTES).sum());
+        *self = Self { index, ..Self::new(self.window) };
+        for run in runs {
+            if !run.len().is_multiple_of(SEEN_BYTES) {
+                return false;
+            }
+            // After the loss of a checkpoint record, runs can overlap.
+            let (newest, all) = (self.newest(), run.chunks_exact(SEEN_BYTES).map(Seen::decode));
+            let known = all.clone().take_while(|seen| seen.sequence <= newest).count();
+            self.records.push_run(run.slice(known * SEEN_BYTES..));
+            all.skip(known).for_each(|seen| self.add_to_index(seen.digest));
+            self.runs.push_back(self.newest());
         }
-        self.runs.push_back(self.newest());
-        run.is_empty()
+        true
     }
 
-    fn end(&self, seen: &Seen) -> Timestamp {
+    fn end(&self, seen: Seen) -> Timestamp {
         seen.timestamp.saturating_add(self.window)
     }
 
-    fn push(&mut self, seen: Seen) {
-        // After the loss of a checkpoint, the log repeats messages that the store still has.
-        if seen.sequence <= self.newest() {
-            return;
-        }
-        let Self { order, first, by_digest, hasher, .. } = self;
-        let number = first.wrapping_add(order.len() as u32);
-        order.push_back(seen);
-        let digest = |at: &u32| order[at.wrapping_sub(*first) as usize].digest;
-        let hash = |at: &u32| hasher.hash_one(digest(at));
-        by_digest.entry(hash(&number), |at| digest(at) == seen.digest, hash).insert(number);
+    /// The hash has a random seed, so a client cannot choose ids that share a bucket.
+    fn hash(&self, digest: IdDigest) -> u32 {
+        self.hasher.hash_one(digest) as u32
+    }
+
+    fn position(&self, digest: IdDigest) -> Option<usize> {
+        self.index.find(self.hash(digest), |at| self.records.get(at).digest == digest)
+    }
+
+    fn add_to_index(&mut self, digest: IdDigest) {
+        self.index.push_back(self.hash(digest), self.position(digest));
     }
 
     fn expire(&mut self, now: Timestamp, most: usize) {
         for _ in 0..most {
-            if self.order.front().is_none_or(|oldest| now < self.end(oldest)) {
+            if self.records.front().is_none_or(|oldest| now < self.end(oldest)) {
                 return;
             }
-            self.unindex_oldest();
-            self.order.pop_front();
-            self.first = self.first.wrapping_add(1);
-        }
-    }
-
-    /// Removes the oldest entry from the index, unless a newer one of the same id has replaced it there.
-    fn unindex_oldest(&mut self) {
-        let hash = self.hasher.hash_one(self.order[0].digest);
-        if let Ok(entry) = self.by_digest.find_entry(hash, |at| *at == self.first) {
-            entry.remove();
+            self.records.pop_front();
+            self.index.pop_front();
         }
     }
 }
@@ -223,7 +210,7 @@ mod tests {
 
     /// Ids `1`, `2` and so on, with these sequences, at time 100.
     fn filled(count: u64) -> Dedupe {
-        let mut dedupe = Dedupe { first: u32::MAX - 1, ..Dedupe::new(WINDOW) };
+        let mut dedupe = Dedupe::new(WINDOW);
         for sequence in 1..=count {
             dedupe.insert(sequence.to_string().as_bytes(), sequence, Timestamp(100));
         }
@@ -239,29 +226,28 @@ mod tests {
         dedupe.insert(b"100", 101, Timestamp(111));
         dedupe.insert(b"b", 102, Timestamp(120));
         assert_eq!(dedupe.find(IdDigest::of(b"100"), Timestamp(120)), Some(101));
-        assert_eq!((dedupe.by_digest.len(), dedupe.order.len()), (2, 2));
+        assert_eq!(dedupe.records.len(), 2);
     }
 
     #[test]
     fn no_window_remembers_nothing() {
         let mut dedupe = Dedupe::new(Duration::ZERO);
         dedupe.insert(b"a", 1, Timestamp(100));
-        assert!(dedupe.find(IdDigest::of(b"a"), Timestamp(100)).is_none() && dedupe.order.is_empty());
+        assert!(dedupe.find(IdDigest::of(b"a"), Timestamp(100)).is_none() && dedupe.bytes() == 0);
     }
 
     #[test]
     fn an_idle_window_frees_its_memory() {
         let mut dedupe = filled(1000);
         dedupe.handle_timeout(dedupe.poll_timeout().unwrap());
-        assert_eq!((dedupe.order.capacity(), dedupe.by_digest.capacity()), (0, 0));
-        assert_eq!(dedupe.poll_timeout(), None);
+        assert_eq!((dedupe.bytes(), dedupe.poll_timeout()), (0, None));
     }
 
     #[test]
     fn a_run_restores_the_ids_up_to_its_sequence() {
         let mut dedupe = filled(3);
         let mut restored = Dedupe::new(WINDOW);
-        assert!(restored.restore(&dedupe.changes(2).remove(0).1.unwrap()));
+        assert!(restored.restore(&[&dedupe.changes(2).remove(0).1.unwrap()]));
         let found = [b"1", b"2", b"3"].map(|id| restored.find(IdDigest::of(id), Timestamp(109)));
         assert_eq!(found, [Some(1), Some(2), None]);
     }
@@ -276,11 +262,70 @@ mod tests {
         assert_eq!(changes(&mut dedupe, 2), [(2, Some(2))]);
         assert_eq!(changes(&mut dedupe, 2), []);
         dedupe.insert(b"late", 7, Timestamp(105));
-        assert_eq!(changes(&mut dedupe, 9), [(7, Some(2))]);
+        assert_eq!(changes(&mut dedupe, 9), [(3, Some(1)), (7, Some(1))]);
         dedupe.handle_timeout(Timestamp(110));
-        assert_eq!(changes(&mut dedupe, 9), [(2, None)]);
+        assert_eq!(changes(&mut dedupe, 9), [(2, None), (3, None)]);
         dedupe.handle_timeout(Timestamp(115));
         assert_eq!(changes(&mut dedupe, 9), [(7, None)]);
-        assert!(!dedupe.restore(&[0; SEEN_BYTES - 1]));
+        assert!(!dedupe.restore(&[&Bytes::from_static(&[0; SEEN_BYTES - 1])]));
+    }
+
+    #[test]
+    fn a_run_has_the_stored_format_and_is_never_copied() {
+        let mut dedupe = filled(1);
+        let run = dedupe.changes(1).remove(0).1.unwrap();
+        assert_eq!(run, [&Sha256::digest(b"1")[..16], &1_u64.to_le_bytes(), &100_i64.to_le_bytes()].concat());
+        let mut restored = Dedupe::new(WINDOW);
+        assert!(restored.restore(&[&run]));
+        assert_eq!([dedupe, restored].map(|own| own.runs(0, 1)[0].1.as_ptr()), [run.as_ptr(); 2]);
+    }
+
+    #[test]
+    fn overlapping_runs_restore_each_id_once() {
+        let (dedupe, mut restored) = (filled(5), Dedupe::new(WINDOW));
+        let runs = [(0, 3), (1, 3), (1, 5)].map(|(after, up_to)| dedupe.runs(after, up_to).remove(0).1);
+        assert!(restored.restore(&runs.each_ref()));
+        assert_eq!((restored.records.len(), restored.find(IdDigest::of(b"4"), Timestamp(100))), (5, Some(4)));
+    }
+
+    /// The window grows, slides, and shrinks. Each id has its sequence as its time.
+    #[test]
+    fn an_id_takes_at_most_44_bytes_at_every_moment_and_answers_are_exact() {
+        const IDS: u64 = 300_000;
+        /// The unused parts of the first and last chunks and pages.
+        const ENDS_BYTES: u64 = 100 << 10;
+        let mut dedupe = Dedupe::new(Duration::from_nanos(IDS));
+        let check_size = |dedupe: &Dedupe| {
+            let (ids, bytes) = (dedupe.records.len() as u64, dedupe.bytes());
+            assert!(bytes <= ids * ID_MEMORY_BYTES + ENDS_BYTES, "{bytes} bytes for {ids} ids");
+        };
+        let last = IDS + IDS / 3;
+        for sequence in 1..=last {
+            dedupe.insert(&sequence.to_le_bytes(), sequence, Timestamp(sequence.cast_signed()));
+            if sequence % 7001 == 0 {
+                dedupe.changes(sequence);
+            }
+            check_size(&dedupe);
+        }
+        assert!(dedupe.bytes() <= IDS * ID_MEMORY_BYTES);
+        for now in (last..=last + IDS).step_by(1000) {
+            let time = Timestamp(now.cast_signed());
+            dedupe.handle_timeout(time);
+            check_size(&dedupe);
+            for sequence in (1..last + 9000).step_by(997).chain([now - IDS, now - IDS + 1]) {
+                let expected = Some(sequence).filter(|own| *own <= last && now < own + IDS);
+                assert_eq!(dedupe.find(IdDigest::of(&sequence.to_le_bytes()), time), expected);
+            }
+        }
+        assert_eq!(dedupe.bytes(), 0);
+    }
+
+    #[test]
+    fn a_short_window_stays_small() {
+        let mut dedupe = Dedupe::new(WINDOW);
+        for sequence in 1..5000_u64 {
+            dedupe.insert(&sequence.to_le_bytes(), sequence, Timestamp(sequence.cast_signed()));
+            assert!(dedupe.bytes() < 2000, "{}", dedupe.bytes());
+        }
     }
 }

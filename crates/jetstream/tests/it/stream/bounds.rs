@@ -132,20 +132,24 @@ fn a_pull_with_an_invalid_pin_id_does_not_wait() {
 #[test]
 fn message_ids_are_bounded_by_their_cap() {
     let mut bench = Bench::with(r#""duplicate_window":5000000000"#);
-    bench.world.limits.server.id_bytes_max = 300 * 96;
+    bench.world.limits.server.id_bytes_max = 300 * 44;
     let publish = |bench: &mut Bench, header: &str| {
         bench.publish("s.a", block(&[header]), Bytes::new(), Some("r"));
         bench.settle()
     };
     let answers: Vec<Effect> =
         (0..310).flat_map(|id| publish(&mut bench, &format!("Nats-Msg-Id: {id}"))).collect();
-    assert_eq!(answers_with(&answers, "too many message ids"), 10);
+    let stored = 310 - answers_with(&answers, "too many message ids");
+    assert!((250..300).contains(&stored), "{stored}");
     assert!(!bench.world.limits.waiting_exceeded());
     assert_eq!(answers_with(&publish(&mut bench, "Nats-Msg-Id: 0"), r#""duplicate""#), 1);
-    assert_eq!(answers_with(&publish(&mut bench, "No-Id: 0"), r#""seq":301"#), 1);
+    assert_eq!(answers_with(&publish(&mut bench, "No-Id: 0"), &format!(r#""seq":{}"#, stored + 1)), 1);
     bench.pass(7 * SECOND);
     assert_eq!(bench.world.limits.server_usage.memory.charged.get(Purpose::MessageIds), 0);
-    assert_eq!(answers_with(&publish(&mut bench, "Nats-Msg-Id: 309"), r#""seq":302"#), 1);
+    assert_eq!(
+        answers_with(&publish(&mut bench, "Nats-Msg-Id: 309"), &format!(r#""seq":{}"#, stored + 2)),
+        1
+    );
 }
 
 #[test]
