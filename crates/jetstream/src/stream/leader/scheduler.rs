@@ -4,6 +4,7 @@
 //! the firings in time order with a cursor, and separately tracks those behind the cursor that have not fired.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::ApiError;
@@ -38,13 +39,13 @@ const OVERDUE_DELAY: Duration = Duration::from_millis(250);
 #[derive(Debug, Default)]
 pub(super) struct Scheduler {
     /// The last firing taken from the replicated state.
-    cursor: Option<Firing>,
+    cursor: Option<Arc<Firing>>,
     /// Firings up to the cursor that are still to do. They may have been replaced meanwhile.
-    missed: BTreeSet<Firing>,
+    missed: BTreeSet<Arc<Firing>>,
     /// Firings that wait for a pending message on their subject.
-    blocked: Vec<Firing>,
+    blocked: Vec<Arc<Firing>>,
     /// Firings that are overdue, or due only because the stream's time is ahead of the cluster's, by the end of their delay.
-    delayed: BTreeSet<(Timestamp, Firing)>,
+    delayed: BTreeSet<(Timestamp, Arc<Firing>)>,
     not_before: Option<Timestamp>,
 }
 
@@ -65,7 +66,7 @@ impl Scheduler {
         }
     }
 
-    fn revisit(&mut self, firing: Option<&Firing>) {
+    fn revisit(&mut self, firing: Option<&Arc<Firing>>) {
         self.missed.extend(firing.filter(|firing| Some(*firing) <= self.cursor.as_ref()).cloned());
     }
 
@@ -82,7 +83,7 @@ impl Scheduler {
     /// When the next schedule fires. None does while an entry's worth of messages is pending, because many small
     /// schedules may each copy a large message.
     pub(super) fn poll_timeout(&self, state: &ReplicatedState, proposer: &Proposer) -> Option<Timestamp> {
-        let next = self.missed.first().or_else(|| state.schedules.next_after(self.cursor.as_ref()));
+        let next = self.missed.first().or_else(|| state.schedules.next_after(self.cursor.as_deref()));
         let due = next
             .map(|next| next.due)
             .into_iter()
@@ -138,7 +139,7 @@ impl Scheduler {
     }
 
     /// Takes the earliest firing. Returns `None` if its schedule has changed.
-    fn take_next(&mut self, state: &ReplicatedState, now: Timestamp) -> Option<Firing> {
+    fn take_next(&mut self, state: &ReplicatedState, now: Timestamp) -> Option<Arc<Firing>> {
         let is_delay_over = self.delayed.first().is_some_and(|(until, _)| *until <= now);
         let behind = if is_delay_over {
             self.delayed.pop_first().map(|(_, firing)| firing)
@@ -148,7 +149,7 @@ impl Scheduler {
         if let Some(firing) = behind {
             return Some(firing).filter(|firing| state.schedules.get(&firing.subject) == Some(firing));
         }
-        self.cursor = Some(state.schedules.next_after(self.cursor.as_ref())?.clone());
+        self.cursor = Some(state.schedules.next_after(self.cursor.as_deref())?.clone());
         self.cursor.clone()
     }
 }

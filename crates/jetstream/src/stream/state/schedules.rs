@@ -7,8 +7,11 @@
 //! Checkpoints hold the schedules in *pages*, each for a range of sequences, and write only those that have changed.
 //! Before [`Feature::SchedulePages`](crate::Feature::SchedulePages), and in snapshots, one item holds them all.
 
+use std::borrow::Borrow;
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use store::Timestamp;
@@ -21,14 +24,23 @@ use crate::stream::item::{Change, Item};
 
 /// The sequences that one page covers.
 const PAGE_SEQUENCES: u64 = 128;
+/// Length of a schedule in an item, without its subject.
+const ENCODED_BYTES: usize = 20;
+/// Memory of a schedule besides two copies of its subject: the firing (48) and the rounding of its subject (8), a pointer in
+/// two half-full trees (52) and in its page (16), and the store's copy of the checkpoint item.
+const SCHEDULE_BYTES: usize = 124 + ENCODED_BYTES;
+/// Memory of a page besides its schedules, here and among the store's items.
+const PAGE_BYTES: usize = 288;
 
-/// The schedules of one stream.
+/// The schedules of one stream. The three indexes point to the same firings.
 #[derive(Debug, Default)]
 pub(crate) struct Schedules {
-    by_subject: BTreeMap<Bytes, Firing>,
-    by_time: BTreeSet<Firing>,
-    /// The sequences and subjects.
-    by_sequence: BTreeSet<(u64, Bytes)>,
+    by_subject: BTreeSet<BySubject>,
+    by_time: BTreeSet<Arc<Firing>>,
+    /// By number. No page is empty, and each ascends by sequence.
+    pages: BTreeMap<u64, Vec<Arc<Firing>>>,
+    /// The length of all subjects.
+    subject_bytes: usize,
     saved: Saved,
     allows_pages: bool,
 }
@@ -46,13 +58,43 @@ enum Saved {
 }
 
 /// The next firing of a schedule. Firings are ordered by time.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Firing {
     pub(crate) due: Timestamp,
-    pub(crate) subject: Bytes,
+    pub(crate) subject: Box<[u8]>,
     /// Sequence of the schedule's message.
     pub(crate) sequence: u64,
 }
+
+/// A firing that compares like its subject.
+#[derive(Debug)]
+struct BySubject(Arc<Firing>);
+
+impl Borrow<[u8]> for BySubject {
+    fn borrow(&self) -> &[u8] {
+        &self.0.subject
+    }
+}
+
+impl Ord for BySubject {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.0.subject.cmp(&other.0.subject)
+    }
+}
+
+impl PartialOrd for BySubject {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for BySubject {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.subject == other.0.subject
+    }
+}
+
+impl Eq for BySubject {}
 
 /// The effect of a message with a `Nats-Scheduler` header on the schedule of that subject.
 pub(crate) enum Advance<'a> {
@@ -72,17 +114,24 @@ impl<'a> Advance<'a> {
 }
 
 impl Schedules {
-    pub(crate) fn get(&self, subject: &[u8]) -> Option<&Firing> {
-        self.by_subject.get(subject)
+    pub(crate) fn get(&self, subject: &[u8]) -> Option<&Arc<Firing>> {
+        self.by_subject.get(subject).map(|own| &own.0)
     }
 
-    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Firing> {
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<Firing>> {
         self.by_time.iter()
     }
 
     /// The earliest firing after `previous`, or the earliest of all.
-    pub(crate) fn next_after(&self, previous: Option<&Firing>) -> Option<&Firing> {
-        self.by_time.range((previous.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)).next()
+    pub(crate) fn next_after(&self, previous: Option<&Firing>) -> Option<&Arc<Firing>> {
+        let after = previous.map_or(Bound::Unbounded, Bound::Excluded);
+        self.by_time.range::<Firing, _>((after, Bound::Unbounded)).next()
+    }
+
+    /// The memory of the schedules, at most.
+    #[inline]
+    pub(crate) fn bytes(&self) -> u64 {
+        (self.by_time.len() * SCHEDULE_BYTES + 2 * self.subject_bytes + self.pages.len() * PAGE_BYTES) as u64
     }
 
     /// Adds the schedule in the headers of a stored message. A time in the past is due at once.
@@ -93,21 +142,24 @@ impl Schedules {
             pattern => pattern.and_then(|pattern| pattern.next(stored)),
         };
         if let Some(due) = due {
-            self.put(Firing { due, subject: Bytes::copy_from_slice(subject), sequence });
+            self.put(Firing { due, subject: subject.into(), sequence });
         }
     }
 
     pub(crate) fn reschedule(&mut self, subject: &[u8], due: Timestamp) {
         if let Some(firing) = self.get(subject) {
-            self.put(Firing { due, ..firing.clone() });
+            self.put(Firing { due, subject: subject.into(), sequence: firing.sequence });
         }
     }
 
     fn put(&mut self, firing: Firing) {
         self.cancel(&firing.subject);
         self.note_change(firing.sequence);
-        self.by_subject.insert(firing.subject.clone(), firing.clone());
-        self.by_sequence.insert((firing.sequence, firing.subject.clone()));
+        self.subject_bytes += firing.subject.len();
+        let firing = Arc::new(firing);
+        let page = self.pages.entry(firing.sequence / PAGE_SEQUENCES).or_default();
+        page.insert(position(page, &firing), Arc::clone(&firing));
+        self.by_subject.insert(BySubject(Arc::clone(&firing)));
         self.by_time.insert(firing);
     }
 
@@ -130,21 +182,30 @@ impl Schedules {
 
     /// Removes the schedule of a subject, if it has one. Its message stays.
     pub(crate) fn cancel(&mut self, subject: &[u8]) {
-        if let Some(old) = self.by_subject.remove(subject) {
-            self.by_time.remove(&old);
-            self.note_change(old.sequence);
-            self.by_sequence.remove(&(old.sequence, old.subject));
+        let Some(BySubject(old)) = self.by_subject.take(subject) else { return };
+        self.by_time.remove(&old);
+        self.note_change(old.sequence);
+        self.subject_bytes -= subject.len();
+        let number = old.sequence / PAGE_SEQUENCES;
+        let Some(page) = self.pages.get_mut(&number) else { return };
+        page.remove(position(page, &old));
+        if page.is_empty() {
+            self.pages.remove(&number);
+        } else if page.len() < page.capacity() / 2 {
+            // An allocator may keep the block of a vector that shrinks by half.
+            *page = page.clone();
         }
     }
 
     /// Removes the schedules of the messages up to a sequence, while `may_remove` agrees. Returns whether none is left.
     pub(super) fn purge(&mut self, up_to: u64, mut may_remove: impl FnMut() -> bool) -> bool {
-        while let Some((_, subject)) = self.by_sequence.first().filter(|(first, _)| *first <= up_to).cloned()
+        while let Some(first) =
+            self.pages.values().flatten().next().filter(|own| own.sequence <= up_to).cloned()
         {
             if !may_remove() {
                 return false;
             }
-            self.cancel(&subject);
+            self.cancel(&first.subject);
         }
         true
     }
@@ -160,9 +221,9 @@ impl Schedules {
         let pages = match &mut self.saved {
             Saved::Whole => BTreeSet::new(),
             Saved::Pages(changed) => std::mem::take(changed),
-            Saved::Outdated if self.allows_pages && !self.by_sequence.is_empty() => {
+            Saved::Outdated if self.allows_pages && !self.pages.is_empty() => {
                 self.saved = Saved::Pages(BTreeSet::new());
-                self.by_sequence.iter().map(|(sequence, _)| sequence / PAGE_SEQUENCES).collect()
+                self.pages.keys().copied().collect()
             }
             Saved::Outdated => {
                 self.saved = Saved::Whole;
@@ -176,14 +237,13 @@ impl Schedules {
 
     /// The item with all schedules.
     pub(super) fn encode(&self) -> Bytes {
-        encode(self.by_subject.values())
+        encode(self.by_subject.iter().map(|own| &own.0), self.by_subject.len(), self.subject_bytes)
     }
 
     /// `None` for an empty page.
     fn encode_page(&self, number: u64) -> Option<Bytes> {
-        let later = self.by_sequence.range((number * PAGE_SEQUENCES, Bytes::new())..);
-        let own = later.take_while(|(sequence, _)| sequence / PAGE_SEQUENCES == number);
-        Some(encode(own.filter_map(|(_, subject)| self.get(subject)))).filter(|item| !item.is_empty())
+        let page = self.pages.get(&number)?;
+        Some(encode(page.iter(), page.len(), page.iter().map(|own| own.subject.len()).sum()))
     }
 
     /// Reads the items of a checkpoint. The pages ascend.
@@ -195,7 +255,8 @@ impl Schedules {
                 let (sequence, due) = (item.try_get_u64_le().ok()?, Timestamp(item.try_get_i64_le().ok()?));
                 let length =
                     Some(item.try_get_u32_le().ok()? as usize).filter(|length| *length <= item.len())?;
-                schedules.put(Firing { due, subject: item.split_to(length), sequence });
+                schedules.put(Firing { due, subject: item[..length].into(), sequence });
+                item.advance(length);
                 count += 1;
             }
         }
@@ -209,10 +270,15 @@ impl Schedules {
     }
 }
 
-/// `sequence u64 | due i64 | subject length u32 | subject` for each schedule.
-fn encode<'a>(firings: impl Iterator<Item = &'a Firing>) -> Bytes {
-    let mut item = Vec::new();
-    for Firing { due, subject, sequence } in firings {
+/// Where a firing is or belongs in its page. After a loss of messages, two can have the same sequence.
+fn position(page: &[Arc<Firing>], firing: &Firing) -> usize {
+    page.partition_point(|own| (own.sequence, &own.subject) < (firing.sequence, &firing.subject))
+}
+
+/// `sequence u64 | due i64 | subject length u32 | subject` for each of `count` schedules.
+fn encode<'a>(firings: impl Iterator<Item = &'a Arc<Firing>>, count: usize, subject_bytes: usize) -> Bytes {
+    let mut item = Vec::with_capacity(count * ENCODED_BYTES + subject_bytes);
+    for Firing { due, subject, sequence } in firings.map(Arc::as_ref) {
         item.put_u64_le(*sequence);
         item.put_i64_le(due.0);
         item.put_u32_le(subject.len() as u32);
@@ -229,7 +295,11 @@ mod tests {
     use crate::stream::item::SCHEDULES_PREFIX;
 
     fn put(schedules: &mut Schedules, subject: u64, sequence: u64) {
-        schedules.put(Firing { due: Timestamp(7), subject: format!("s.{subject}").into(), sequence });
+        schedules.put(Firing {
+            due: Timestamp(7),
+            subject: format!("s.{subject}").as_bytes().into(),
+            sequence,
+        });
     }
 
     /// Applies the changes, and returns their number.
@@ -295,5 +365,21 @@ mod tests {
             save(&mut restore(&mixed), &mut mixed);
             assert_eq!(mixed, items);
         }
+    }
+
+    #[test]
+    fn the_size_follows_the_schedules_and_their_pages() {
+        let sizes = [1, PAGE_SEQUENCES].map(|distance| {
+            let mut schedules = Schedules::default();
+            (1000..2000).for_each(|number| put(&mut schedules, number, number * distance));
+            let bytes = schedules.bytes();
+            schedules.reschedule(b"s.1500", Timestamp(9));
+            assert_eq!(schedules.bytes(), bytes);
+            (1001..2000).for_each(|number| schedules.cancel(format!("s.{number}").as_bytes()));
+            assert!(schedules.pages.values().all(|page| page.capacity() <= 4));
+            assert!(schedules.purge(u64::MAX, || true) && schedules.bytes() == 0);
+            bytes / 1000
+        });
+        assert_eq!(sizes, [158, 444]);
     }
 }
