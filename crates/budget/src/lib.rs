@@ -12,4 +12,4 @@ pub use counter::{Counter, Permit};
 pub use memory::{Memory, Purpose, Usage};
 pub use queue::Queue;
 pub use semaphore::{Holder, Lease, Semaphore};
-pub use share::{fits, reserve};
+pub use share::{Fill, allowance, fits, reserve};

@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::Counter;
-use crate::share::{reserve, reserve_min};
+use crate::share::{Fill, allowance, reserve, reserve_min};
 
 /// An account with up to one part in this many of the limit is refused only when charged state fills all of it.
 const SMALLEST_PART: u64 = 512;
@@ -19,7 +19,7 @@ const FREE_PER_MODEST: u64 = 6;
 pub enum Purpose {
     /// The messages and indexes of memory streams.
     MemoryStreams,
-    /// The indexes of file streams.
+    /// The indexes of file streams: subjects, TTLs and schedules.
     Indexes,
     /// Deduplication windows.
     MessageIds,
@@ -100,11 +100,18 @@ impl Memory {
     /// with large indexes can still consume.
     #[inline]
     pub fn admits(&self, limit: u64, account: &Usage, purpose: Purpose, bytes: u64) -> bool {
+        self.fill(limit, account, purpose, bytes, u64::MAX).fits()
+    }
+
+    /// The budget as it is for a stream that takes `bytes` more. `stream` is its part of the account's bytes.
+    #[inline]
+    pub fn fill(&self, limit: u64, account: &Usage, purpose: Purpose, bytes: u64, stream: u64) -> Fill {
         let (held, total) = (account.get(purpose).saturating_add(bytes), self.charged.state());
         if reserve(limit, held) == 0 {
             // Many modest accounts can fill the memory too, but the buffers of others never stop the smallest.
-            let is_smallest = held <= limit / SMALLEST_PART && total.saturating_add(bytes) <= limit;
-            return is_smallest || held * FREE_PER_MODEST <= self.free(limit);
+            let modest = (total + self.uncharged.load(Relaxed)).saturating_add(held * FREE_PER_MODEST);
+            let used = if held <= limit / SMALLEST_PART { total + bytes } else { modest };
+            return Fill { used, max: limit };
         }
         let streams = self.charged.get(Purpose::MemoryStreams);
         let needed = match purpose {
@@ -112,7 +119,10 @@ impl Memory {
             Purpose::MemoryStreams => bytes + reserve_min(limit),
             _ => with_copies(bytes) + reserve(limit, with_copies(held)),
         };
-        streams + with_copies(total.saturating_sub(streams)) + self.expected.load(Relaxed) + needed <= limit
+        Fill {
+            used: streams + with_copies(total.saturating_sub(streams)) + self.expected.load(Relaxed) + needed,
+            max: limit.saturating_add(allowance(limit, held, stream.saturating_add(bytes))),
+        }
     }
 }
 
@@ -173,5 +183,18 @@ mod tests {
         let permits = [(); 20].map(|()| fill(&server, Purpose::MemoryStreams));
         let held = permits.each_ref().map(Permit::get);
         assert_eq!(held, [460, 10, 10, 8, 7, 6, 5, 5, 4, 3, 3, 2, 2, 2, 2, 1, 1, 1, 1, 1]);
+    }
+
+    #[test]
+    fn any_number_of_small_streams_takes_only_half_of_the_least_reserve() {
+        let (server, account) = (Memory::default(), Usage::default());
+        let _large = fill_account(&server, &account, Purpose::MemoryStreams);
+        let fits = |stream| server.fill(LIMIT, &account, Purpose::MemoryStreams, 1, stream).fits();
+        assert_eq!([560, 280, 0].map(fits), [false, true, true]);
+        let mut small = Permit::new(server.counters(&account, Purpose::MemoryStreams), 0);
+        while fits(0) {
+            small.add(1);
+        }
+        assert_eq!((small.get(), fill(&server, Purpose::Indexes).get()), (39, 6));
     }
 }

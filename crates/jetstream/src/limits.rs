@@ -11,7 +11,7 @@ use std::time::Duration;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::Storage;
-use budget::{Counter, Memory, Permit, Purpose, Usage};
+use budget::{Counter, Fill, Memory, Permit, Purpose, Usage};
 use serde::Serialize;
 
 use crate::version::ActiveVersion;
@@ -406,16 +406,32 @@ impl Limits {
     /// Whether the account may take `bytes` more memory, by the budget and by the purpose's own cap.
     #[inline]
     pub(crate) fn has_memory(&self, purpose: Purpose, bytes: u64) -> bool {
+        self.memory_fills(purpose, bytes, u64::MAX).into_iter().all(Fill::fits)
+    }
+
+    /// The same for a stream, which goes on for longer the less it holds. `held` returns its bytes of this purpose.
+    #[inline]
+    pub(crate) fn stream_has_memory(&self, purpose: Purpose, bytes: u64, held: impl Fn() -> u64) -> bool {
+        self.has_memory(purpose, bytes)
+            || self.memory_fills(purpose, bytes, held()).into_iter().all(Fill::fits)
+    }
+
+    /// The purpose's own cap and the budget, after a stream that holds `stream` bytes has taken `bytes` more.
+    #[inline]
+    pub(crate) fn memory_fills(&self, purpose: Purpose, bytes: u64, stream: u64) -> [Fill; 2] {
         let (server, account) = (&self.server_usage.memory, &self.account_usage.memory);
-        let is_within = |cap| {
-            self.server.fits_share(cap, server.charged.get(purpose) + bytes, account.get(purpose) + bytes)
+        let share_of = |cap: u64| {
+            let held = account.get(purpose) + bytes;
+            let reserve = if self.server.is_shared { budget::reserve(cap, held) } else { 0 };
+            let max = cap.saturating_add(budget::allowance(cap, held, stream.saturating_add(bytes)));
+            Fill { used: server.charged.get(purpose) + bytes + reserve, max }
         };
-        let is_within_cap = match purpose {
-            Purpose::Clients => is_within(self.server.waiting_bytes_max),
-            Purpose::MessageIds => is_within(self.server.id_bytes_max),
-            _ => true,
+        let cap = match purpose {
+            Purpose::Clients => share_of(self.server.waiting_bytes_max),
+            Purpose::MessageIds => share_of(self.server.id_bytes_max),
+            _ => Fill { used: 0, max: u64::MAX },
         };
-        is_within_cap && server.admits(self.server.memory_budget, account, purpose, bytes)
+        [cap, server.fill(self.server.memory_budget, account, purpose, bytes, stream)]
     }
 
     /// The counters of a stream's queues.

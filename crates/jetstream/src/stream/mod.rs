@@ -33,7 +33,7 @@ use std::sync::Arc;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use api::jetstream::stream::{Storage, StreamConfig, StreamInfo, StreamState};
+use api::jetstream::stream::{StreamConfig, StreamInfo, StreamState};
 use store::Timestamp;
 use store::disk::Failure;
 use store::stream::{Recovered, State, StreamStore};
@@ -133,10 +133,9 @@ impl Stream {
         self.state().bytes * self.state.replicas() as u64
     }
 
-    /// The memory that a replica takes for its indexes, its message ids and, in a memory stream, its messages.
+    /// The memory that a replica takes for its indexes, schedules, message ids and, in a memory stream, its messages.
     pub fn memory_bytes(&self) -> u64 {
-        let messages = if self.config().storage == Storage::Memory { self.state().bytes } else { 0 };
-        messages + self.state.store.overhead().memory + self.state.dedupe.bytes()
+        self.state.memory_bytes(self.state.store.overhead()) + self.state.dedupe.bytes()
     }
 
     /// The store's counters.

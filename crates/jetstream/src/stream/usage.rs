@@ -34,12 +34,9 @@ impl Usage {
         let (bytes, overhead) = (state.store.state().bytes, state.store.overhead());
         share.set(bytes, consumers as i64);
         share.ids.set(state.dedupe.bytes());
-        match storage {
-            Storage::Memory => share.memory.set(bytes + overhead.memory),
-            Storage::File => {
-                share.memory.set(overhead.memory);
-                share.set_disk_overhead(overhead.disk + state.dedupe.disk_bytes());
-            }
+        share.memory.set(state.memory_bytes(overhead));
+        if storage == Storage::File {
+            share.set_disk_overhead(overhead.disk + state.dedupe.disk_bytes());
         }
     }
 

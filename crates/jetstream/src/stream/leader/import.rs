@@ -15,7 +15,7 @@ use store::stream::Expiry;
 use super::consumer_requests::admit_consumer;
 use super::import_parts::ImportParts;
 use super::proposer::{Proposer, cancels_schedule};
-use super::validate::{self, HEADER_BYTES_MAX, View};
+use super::validate::{self, HEADER_BYTES_MAX, Timers, View};
 use super::watchers::check_listing;
 use crate::Feature;
 use crate::clock::timestamp;
@@ -88,7 +88,9 @@ fn validate_messages<'a>(
             .map_err(|problem| refused(format_args!("message sequence {} {problem}", message.seq)))?;
         let command = store_command(view, message);
         bytes += view.state.rules.stored_size(command.subject, command.headers, command.payload);
-        validate::check_overhead(view, command.subject, bytes, command.expiry != Expiry::MaxAge)?;
+        let timers =
+            Timers { has_ttl: command.expiry != Expiry::MaxAge, is_schedule: command.traits.schedule };
+        validate::check_overhead(view, command.subject, bytes, timers)?;
         previous = message.seq;
         commands.push(command);
     }

@@ -57,6 +57,7 @@ use returned_durables::ReturnedDurables;
 use scheduler::Scheduler;
 pub(super) use sources::SourceIds;
 use sources::Sources;
+pub(super) use validate::Timers;
 use validate::View;
 use watchers::Watchers;
 
@@ -384,9 +385,9 @@ pub(super) fn check_restored(
     health: &Health,
     limits: &Limits,
     subject: &[u8],
-    has_ttl: bool,
+    timers: Timers,
 ) -> Result<(), ApiError> {
     let pending = &PendingCommands::default();
     let view = View { state, health, pending, last_id: &[], limits, now: Timestamp::default(), batch: None };
-    validate::check_restored(&view, subject, has_ttl)
+    validate::check_with_spare(&view, subject, 1, timers)
 }

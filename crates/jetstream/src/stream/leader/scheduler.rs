@@ -17,7 +17,7 @@ use store::stream::{Error as StoreError, Expiry, Message};
 use super::message::Publish;
 use super::proposer::Proposer;
 use super::pub_ack::Ack;
-use super::validate::{self, Accepted, View};
+use super::validate::{self, Accepted, Timers, View};
 use crate::clock::api_time;
 use crate::command::{Rollup, Store, Traits};
 use crate::headers::{self, Known};
@@ -164,7 +164,8 @@ fn produce(view: &View<'_>, schedule: &Message) -> Result<(Publish, Accepted), A
     let mut built = Builder::filtered(&content.headers, 160, is_copied);
     built.line(headers::SCHEDULER, &schedule.subject);
     let pattern = known.schedule.and_then(|text| Pattern::parse(text, known.schedule_time_zone).ok());
-    match pattern.filter(Pattern::repeats).and_then(|pattern| pattern.next(view.now)) {
+    let next = pattern.filter(Pattern::repeats).and_then(|pattern| pattern.next(view.now));
+    match next {
         Some(next) => built.line(headers::SCHEDULE_NEXT, api_time(next).to_string().as_bytes()),
         None => built.line(headers::SCHEDULE_NEXT, headers::SCHEDULE_END),
     };
@@ -188,7 +189,9 @@ fn produce(view: &View<'_>, schedule: &Message) -> Result<(Publish, Accepted), A
     };
     let size = view.state.rules.stored_size(&message.subject, &message.headers, &message.payload);
     validate::check_resources(view, size)?;
-    validate::check_overhead(view, &message.subject, size, accepted.expiry != Expiry::MaxAge)?;
+    let check = if next.is_some() { validate::check_overhead } else { validate::check_with_spare };
+    let timers = Timers { has_ttl: accepted.expiry != Expiry::MaxAge, is_schedule: false };
+    check(view, &message.subject, size, timers)?;
     Ok((message, accepted))
 }
 

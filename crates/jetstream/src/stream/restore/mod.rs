@@ -22,7 +22,7 @@ use store::stream::{Append, Expiry};
 use self::error::DOCUMENT_BYTES_MAX;
 pub use self::error::RestoreError;
 use super::Stream;
-use super::leader::{admit_consumer, check_restored};
+use super::leader::{Timers, admit_consumer, check_restored};
 use super::state::Notes;
 use super::state::{Advance, Consumers, Env};
 use super::ttl::Ttl;
@@ -394,7 +394,8 @@ impl Restore {
         let known = Known::parse(headers);
         let ttl = Ttl::of_stored(&known, &stream.state.facts.config);
         let expiry = ttl.map_or(Expiry::MaxAge, |ttl| ttl.expiry(timestamp));
-        check_restored(&stream.state, &stream.health, outside.limits(), subject, ttl.is_some())
+        let timers = Timers { has_ttl: ttl.is_some(), is_schedule: known.schedule.is_some() };
+        check_restored(&stream.state, &stream.health, outside.limits(), subject, timers)
             .map_err(RestoreError::Overhead)?;
         self.last = sequence;
         // A source continues after its last message in the archive, even if that has expired.

@@ -29,8 +29,6 @@ use crate::limits::Limits;
 
 /// Most ids in one window: 2 GiB of the 4 GiB that a checkpoint can hold.
 const IDS_MAX: usize = 1 << 26;
-/// Ids that a stream may always have, however short memory is.
-const IDS_FREE: usize = 128;
 /// Most memory per id of a large window: its record, which the store shares, and its part of the index.
 const ID_MEMORY_BYTES: u64 = 44;
 /// Ids that expire at each insertion, so that one publish never pays for a long pause.
@@ -90,10 +88,9 @@ impl Dedupe {
 
     /// Whether further ids must be refused until some have expired. `pending` counts the proposed ones.
     pub(crate) fn is_full(&self, limits: &Limits, pending: usize) -> bool {
-        let ids = self.records.len() + pending;
-        ids >= IDS_MAX
-            || (ids >= IDS_FREE
-                && !limits.has_memory(Purpose::MessageIds, (pending as u64 + 1) * ID_MEMORY_BYTES))
+        let needed = (pending as u64 + 1) * ID_MEMORY_BYTES;
+        self.records.len() + pending >= IDS_MAX
+            || !limits.stream_has_memory(Purpose::MessageIds, needed, || self.bytes())
     }
 
     /// The memory of the window.

@@ -29,8 +29,8 @@ mod steps;
 
 use std::sync::Arc;
 
-use api::jetstream::stream::StreamConfig;
-use store::stream::StreamStore;
+use api::jetstream::stream::{Storage, StreamConfig};
+use store::stream::{Overhead, StreamStore};
 
 pub(super) use apply::{ApplyError, Outcome};
 use checkpoint::Checkpoints;
@@ -135,6 +135,13 @@ impl ReplicatedState {
     /// The configured number of replicas.
     pub(super) fn replicas(&self) -> usize {
         usize::try_from(self.config().num_replicas).unwrap_or(1).max(1)
+    }
+
+    /// The memory of the indexes, the schedules and, in a memory stream, the messages. `overhead` is the store's.
+    #[inline]
+    pub(super) fn memory_bytes(&self, overhead: Overhead) -> u64 {
+        let messages = if self.config().storage == Storage::Memory { self.store.state().bytes } else { 0 };
+        messages + overhead.memory + self.schedules.bytes()
     }
 
     /// Whether a configuration with this catalogue version has been applied or superseded.

@@ -28,7 +28,8 @@ fn a_file_stream_without_memory_refuses_new_subjects_and_ttls_only() {
     bench.request(Request::Purge(Default::default()));
     bench.settle();
     assert_eq!(bench.world.limits.server_usage.memory.charged.get(Purpose::Indexes), 0);
-    assert!(!is_refused(&mut bench, "s.new", &[], "memory"), "every stream has room for some subjects");
+    bench.world.limits.server.memory_budget = 40_000;
+    assert!(!is_refused(&mut bench, "s.new", &[], "memory"));
 }
 
 #[test]
@@ -37,6 +38,62 @@ fn one_account_leaves_index_memory_for_the_others() {
     bench.world.limits.server.memory_budget = 20_000;
     assert!((0..1000).any(|number| is_refused(&mut bench, &format!("s.{number}"), &[], "memory")));
     assert_eq!(bench.world.limits.server_usage.memory.charged.get(Purpose::Indexes) / 1000, 10);
+}
+
+/// Another stream of the same account.
+fn neighbour(bench: &Bench, fields: &str) -> Bench {
+    let mut other = Bench::with(fields);
+    other.world.limits = bench.world.limits.clone();
+    other
+}
+
+/// Publishes messages with new subjects and ids until one is refused, and returns how many were stored.
+fn fill(bench: &mut Bench) -> u64 {
+    let first = bench.stream.state().last_sequence;
+    let refused = (first..20_000).find(|number| {
+        is_refused(bench, &format!("s.{number}"), &[&format!("Nats-Msg-Id: {number}")], "memory")
+    });
+    refused.unwrap() - first
+}
+
+#[test]
+fn the_largest_stream_is_refused_first_and_small_ones_are_bounded_together() {
+    const LIMIT: u64 = 400_000;
+    for (purpose, fields) in [
+        (Purpose::Indexes, r#""duplicate_window":0"#),
+        (Purpose::MemoryStreams, r#""storage":"memory","duplicate_window":0"#),
+        (Purpose::MessageIds, r#""duplicate_window":5000000000"#),
+    ] {
+        let mut large = Bench::with(fields);
+        let server = &mut large.world.limits.server;
+        *if purpose == Purpose::MessageIds { &mut server.id_bytes_max } else { &mut server.memory_budget } =
+            LIMIT;
+        fill(&mut large);
+        let charged = |bench: &Bench| bench.world.limits.server_usage.memory.charged.get(purpose);
+        let before = charged(&large);
+        let mut small = Vec::from_iter((0..20).map(|_| neighbour(&large, fields)));
+        let stored = Vec::from_iter(small.iter_mut().map(fill));
+        assert!(stored[0] > 128 && stored[19] == 0 && fill(&mut large) == 0, "{purpose:?}: {stored:?}");
+        assert!(charged(&large) - before <= LIMIT / 15, "{purpose:?}: {before}, {}", charged(&large));
+    }
+}
+
+#[test]
+fn schedules_are_charged_and_fire_while_new_ones_are_refused() {
+    const SCHEDULE: [&str; 2] = ["Nats-Schedule: @at 2026-01-01T00:00:01Z", "Nats-Schedule-Target: s.fired"];
+    let mut bench =
+        Bench::with(r#""allow_msg_schedules":true,"allow_rollup_hdrs":true,"max_msgs_per_subject":1"#);
+    bench.world.limits.server.memory_budget = 200_000;
+    assert!(!is_refused(&mut bench, "s.plain", &[], "memory"));
+    let refused =
+        (0..1000).find(|number| is_refused(&mut bench, &format!("s.{number}"), &SCHEDULE, "memory"));
+    assert!(refused.is_some_and(|schedules| (450..500).contains(&schedules)), "{refused:?}");
+    bench.world.limits.server.memory_budget = 190_000;
+    assert!(is_refused(&mut bench, "s.plain", &SCHEDULE, "memory"), "a schedule for a known subject");
+    assert!(!is_refused(&mut bench, "s.0", &SCHEDULE, "memory"), "it replaces a schedule");
+    bench.pass(2_000_000_000);
+    assert_eq!(bench.stream.state().messages, 2);
+    assert!(bench.world.limits.server_usage.memory.charged.get(Purpose::Indexes) < 20_000);
 }
 
 #[test]

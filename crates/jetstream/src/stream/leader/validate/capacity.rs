@@ -18,8 +18,6 @@ use crate::stream::leader::message::PublishRequest;
 
 /// Overhead assumed for each pending message, which no index holds yet.
 const PENDING_MESSAGE_BYTES: u64 = 96;
-/// Subjects that a file stream may always have, so that another stream cannot stop it.
-const SUBJECTS_FREE: u64 = 128;
 
 const NO_ID_MEMORY: &str = "too many message ids, shorten duplicate_window or raise max_working_memory if it is set, \
                             or else the memory limit";
@@ -30,15 +28,22 @@ const NO_SPACE: &str = "messages, indexes and message ids have reached the stora
 const NO_REPLICA_SPACE: &str = "too few of the stream's replicas have room; remove messages, raise the \
                                 storage limits of their servers, or enlarge their volumes and restart them";
 
+/// The timers of a message, which take memory until they end.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::stream) struct Timers {
+    pub(in crate::stream) has_ttl: bool,
+    pub(in crate::stream) is_schedule: bool,
+}
+
 /// Runs all capacity checks.
 #[inline]
 pub(super) fn check(
     view: &View<'_>,
     request: &PublishRequest<'_>,
     rollup: Rollup,
-    has_ttl: bool,
+    timers: Timers,
 ) -> Result<(), Rejection> {
-    check_now(view, request, rollup, has_ttl).map_err(|refusal| view.after_acks(refusal))
+    check_now(view, request, rollup, timers).map_err(|refusal| view.after_acks(refusal))
 }
 
 #[inline]
@@ -46,7 +51,7 @@ fn check_now(
     view: &View<'_>,
     request: &PublishRequest<'_>,
     rollup: Rollup,
-    has_ttl: bool,
+    timers: Timers,
 ) -> Result<(), Rejection> {
     let subject = request.subject;
     if request.known.message_id.is_some() && view.state.dedupe.is_full(view.limits, view.pending.id_count()) {
@@ -54,7 +59,7 @@ fn check_now(
     }
     let size = view.state.rules.stored_size(subject, request.headers, request.payload);
     check_resources(view, size + view.batch_bytes())?;
-    check_overhead(view, subject, size + view.batch_bytes(), has_ttl)?;
+    check_overhead(view, subject, size + view.batch_bytes(), timers)?;
     // A transform can make the subject longer than any that a client may send.
     if subject.len() > SUBJECT_BYTES_MAX {
         return Err(store_failed(&format!("subject is longer than {SUBJECT_BYTES_MAX} bytes")));
@@ -90,21 +95,22 @@ pub(in crate::stream::leader) fn check_overhead(
     view: &View<'_>,
     subject: &[u8],
     size: u64,
-    has_ttl: bool,
+    timers: Timers,
 ) -> Result<(), ApiError> {
     // A memory stream that stopped below its reserved `max_bytes` would never replace old messages again.
     let is_reserved = view.config().storage == Storage::Memory && view.config().max_bytes > 0;
-    check_room(view, subject, size, has_ttl, is_reserved)
+    check_room(view, subject, size, timers, is_reserved)
 }
 
-/// The same for a restored message, whose own bytes are reserved already. It may use the spare memory, so that a
-/// server can restore what another one of its size has stored.
-pub(in crate::stream::leader) fn check_restored(
+/// The same for a message that may use the spare memory. A restore does, so that a server can restore what another one of
+/// its size has stored. The last message of a schedule does, because it frees that schedule.
+pub(in crate::stream::leader) fn check_with_spare(
     view: &View<'_>,
     subject: &[u8],
-    has_ttl: bool,
+    size: u64,
+    timers: Timers,
 ) -> Result<(), ApiError> {
-    check_room(view, subject, 1, has_ttl, true)
+    check_room(view, subject, size, timers, true)
 }
 
 #[inline]
@@ -112,34 +118,32 @@ fn check_room(
     view: &View<'_>,
     subject: &[u8],
     size: u64,
-    has_ttl: bool,
+    timers: Timers,
     may_use_spare: bool,
 ) -> Result<(), ApiError> {
-    let (limits, pending) = (view.limits, view.pending.messages() * PENDING_MESSAGE_BYTES);
-    let fits =
-        |purpose, bytes| limits.has_memory(purpose, bytes) || may_use_spare && limits.has_spare_memory(bytes);
+    let (state, limits, pending) = (view.state, view.limits, view.pending.messages() * PENDING_MESSAGE_BYTES);
+    let fits = |purpose, bytes| {
+        limits.stream_has_memory(purpose, bytes, || state.memory_bytes(state.store.overhead()))
+            || may_use_spare && limits.has_spare_memory(bytes)
+    };
+    let adds_schedule = || timers.is_schedule && state.schedules.get(subject).is_none();
     let needed = view.pending.bytes() + size + pending;
     let reason = match view.config().storage {
         Storage::Memory if !fits(Purpose::MemoryStreams, needed) => NO_MEMORY,
         Storage::File if needed > limits.disk_room() => NO_SPACE,
+        // In a file stream, only new subjects and timers take memory.
         Storage::File
             if !fits(Purpose::Indexes, pending + subject.len() as u64)
-                && grows_index(view, subject, has_ttl) =>
+                && (timers.has_ttl || adds_schedule() || state.store.subject_state(subject).is_none()) =>
         {
             NO_MEMORY
         }
         _ => return Ok(()),
     };
-    if replaces_a_message(view, subject, size) {
+    if !adds_schedule() && replaces_a_message(view, subject, size) {
         return Ok(());
     }
     Err(insufficient(reason))
-}
-
-/// In a file stream, only new subjects and TTLs take memory.
-fn grows_index(view: &View<'_>, subject: &[u8], has_ttl: bool) -> bool {
-    let store = &view.state.store;
-    has_ttl || store.state().subjects >= SUBJECTS_FREE && store.subject_state(subject).is_none()
 }
 
 /// Whether the stream's own limits remove an older message for this one, so that its indexes do not grow.

@@ -18,7 +18,8 @@ use num_bigint::BigInt;
 use store::Timestamp;
 use store::stream::Expiry;
 
-pub(super) use capacity::{check_overhead, check_resources, check_restored};
+pub(in crate::stream) use capacity::Timers;
+pub(super) use capacity::{check_overhead, check_resources, check_with_spare};
 pub(super) use view::{BatchView, Rejection, View};
 
 use super::counter::{self, Counter};
@@ -192,7 +193,7 @@ pub(super) fn sourced(
         Some(_) => Rollup::Subject,
         None => Rollup::None,
     };
-    capacity::check(view, request, rollup, ttl.is_some())?;
+    capacity::check(view, request, rollup, Timers { has_ttl: ttl.is_some(), is_schedule: false })?;
     let mut accepted = Accepted {
         timestamp: mirrored_at.unwrap_or(view.now),
         traits: Traits { id: known.message_id.is_some(), rollup, ..Traits::default() },
@@ -217,7 +218,7 @@ pub(super) fn sourced(
 fn accept(view: &View<'_>, request: &PublishRequest<'_>, options: Options) -> Result<Accepted, Rejection> {
     let Options { id, increment, ttl, is_schedule, rollup } = options;
     let rollup = if is_schedule { Rollup::Subject } else { rollup };
-    capacity::check(view, request, rollup, ttl.is_some())?;
+    capacity::check(view, request, rollup, Timers { has_ttl: ttl.is_some(), is_schedule })?;
     let known = request.known;
     let traits = Traits {
         id: known.message_id.is_some(),
