@@ -4,7 +4,7 @@
 import { bytes, count, sentence } from './format.js';
 
 /** The share of a limit from which it is reported. */
-export const NEARLY_FULL = 0.9;
+export const NEARLY_FULL = 0.8;
 const TONE_OF_SEVERITY = /** @type {const} */ ({ critical: 'bad', warning: 'warn', info: 'info' });
 const TONES = ['bad', 'warn', 'info'];
 

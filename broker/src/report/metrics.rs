@@ -4,6 +4,7 @@
 //! with `myelin_`.
 
 mod backup;
+mod headroom;
 mod jetstream;
 mod links;
 mod rate_limits;

@@ -81,6 +81,16 @@ groups:
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} uses over 85% of its file storage. Grow the volume."
           runbook: docs/guides/runbooks.md#myelinstoragealmostfull
+      - alert: MyelinLimitAlmostReached
+        expr: myelin_jetstream_headroom_ratio <= 0.2
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            {{ $labels.namespace }}/{{ $labels.pod }} has {{ $value | humanizePercentage }} left of its limit for {{ $labels.limit }}.
+            In account {{ $labels.account }}, stream {{ $labels.stream_name }} uses most.
+            {{ if eq $labels.limit "message_ids" }}Shorten its duplicate_window{{ else }}Remove messages{{ end }}, or raise the limit.
+          runbook: docs/guides/runbooks.md#myelinlimitalmostreached
       - alert: MyelinBackupLagging
         expr: myelin_backup_age_seconds - 2 * myelin_backup_interval_seconds > 60
         for: 15m
@@ -135,6 +145,13 @@ groups:
         annotations:
           summary: "Stream {{ $labels.stream_name }} in {{ $labels.namespace }} rejects publishes ({{ $labels.kind }})."
           runbook: docs/guides/runbooks.md#myelinstreamrejecting
+      - alert: MyelinStreamAlmostFull
+        expr: max by (namespace, nats_cluster, account, stream_name, consumer_name, kind) (myelin_jetstream_problem{kind="NearlyFull"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Stream {{ $labels.stream_name }} in {{ $labels.namespace }} is at 80% of its max_bytes or max_msgs, and rejects publishes when full. Raise the limit, or remove messages."
+          runbook: docs/guides/runbooks.md#myelinstreamalmostfull
       - alert: MyelinDeadlineMissed
         expr: max by (namespace, nats_cluster, account, stream_name, consumer_name, kind) (myelin_jetstream_problem{kind="DeadlineMissed"}) > 0
         for: 1m

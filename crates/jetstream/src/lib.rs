@@ -12,6 +12,8 @@ mod duration;
 pub mod effect;
 pub mod facts;
 mod headers;
+pub mod headroom;
+mod holdings;
 pub mod limits;
 pub mod outside;
 pub mod problems;

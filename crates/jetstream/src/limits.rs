@@ -14,6 +14,7 @@ use api::jetstream::stream::Storage;
 use budget::{Counter, Fill, Memory, Permit, Purpose, Usage};
 use serde::Serialize;
 
+use crate::holdings::Holdings;
 use crate::version::ActiveVersion;
 
 /// Most replicas of a stream, hence the number of tiers.
@@ -359,6 +360,8 @@ pub struct AccountUsage {
     tiers: [TierUsage; REPLICAS_MAX],
     /// The account's memory on this server.
     pub memory: Usage,
+    /// Its replicas on this server.
+    pub(crate) holdings: Holdings,
 }
 
 impl AccountUsage {
@@ -387,15 +390,21 @@ pub(crate) fn insufficient(reason: &str) -> ApiError {
 impl Limits {
     /// Whether `size` more bytes in a stream with this many replicas would exceed the account's limit.
     pub fn account_exceeded(&self, storage: Storage, replicas: usize, size: u64) -> bool {
-        let Some(tier) = self.account.tier(replicas) else { return true };
-        let Ok(max) = u64::try_from(tier.bytes_max(storage)) else { return false };
+        self.account.tier(replicas).is_none()
+            || self.account_fill(storage, replicas, size).is_some_and(|own| !own.fits())
+    }
+
+    /// The account's limit with those bytes, if it has one.
+    #[inline]
+    pub(crate) fn account_fill(&self, storage: Storage, replicas: usize, size: u64) -> Option<Fill> {
+        let max = u64::try_from(self.account.tier(replicas)?.bytes_max(storage)).ok()?;
         // Usage counts every replica, but the limit of a tier is for one of them.
         let (used, max) = if self.account.is_tiered() {
             (self.account_usage.tier(replicas).bytes(storage), max.saturating_mul(replicas as u64))
         } else {
             (self.account_usage.used(storage), max)
         };
-        used.saturating_add(size.saturating_mul(replicas as u64)) > max
+        Some(Fill { used: used.saturating_add(size.saturating_mul(replicas as u64)), max })
     }
 
     /// An empty charge to the account's memory.

@@ -181,6 +181,7 @@ pub(super) fn show(text: &mut Exposition, reporter: &Reporter, wanted: Detail) {
         documents(text, reporter, &page);
     }
     if let Some(engine) = engine {
+        super::headroom::show(text, engine);
         text.gauge(
             "myelin_jetstream_silent",
             "1 if a JetStream shard did not answer this scrape in time",

@@ -51,6 +51,8 @@ policy! {
         Full = "Full",
         /// It will soon do so.
         NearlyFull = "NearlyFull",
+        /// A server is at or near a limit of its memory or storage, of which this stream uses much.
+        ServerLimit = "ServerLimit",
         /// A stream has recently rejected publishes for another reason.
         Rejecting = "Rejecting",
         /// The volume of a stream's leader has no space for its subject index.

@@ -1,6 +1,7 @@
 //! Decides what is wrong with a consumer, a stream or an account. The API, the metrics, the console and the operator all
 //! show these results.
 
+mod capacity;
 mod consumer;
 mod found;
 mod stream;

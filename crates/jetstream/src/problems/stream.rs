@@ -6,15 +6,16 @@ use api::Time;
 use api::duration::uptime_text;
 use api::jetstream::account::{AccountStats, Limits};
 use api::jetstream::health::Severity::{Critical, Info, Warning};
-use api::jetstream::health::{Kind, Problem, StreamHealth};
+use api::jetstream::health::{Kind, Problem};
 use api::jetstream::option_keys;
-use api::jetstream::stream::{Discard, Retention, StreamInfo};
+use api::jetstream::stream::{Retention, StreamInfo};
 
-use super::found::{Found, STALL, is_recent, messages, percent};
+use super::capacity;
+use super::found::{Found, STALL, messages, percent};
+use crate::headroom::{LimitUse, NEARLY_FULL_PERCENT};
 
 /// How long a loss of stored messages remains a problem.
 const RECENT_LOSS: Duration = Duration::from_hours(24);
-const NEARLY_FULL_PERCENT: u64 = 90;
 
 /// The losses of a stream that its info does not show.
 #[derive(Debug, Clone, Copy, Default)]
@@ -28,12 +29,12 @@ pub struct Losses {
 }
 
 /// Adds the stream's own problems to its health, if the info has that. The cluster section must be complete.
-pub fn add_to_stream(info: &mut StreamInfo, losses: Losses) {
+pub fn add_to_stream(info: &mut StreamInfo, losses: Losses, near_limits: &[LimitUse]) {
     let Some(mut health) = info.health.take() else { return };
     let mut found =
         Found { stream: &info.config.name, consumer: "", problems: std::mem::take(&mut health.problems) };
     check_messages(&mut found, info, losses);
-    check_capacity(&mut found, info, &health);
+    capacity::check(&mut found, info, &health, near_limits);
     for source in info.mirror.iter().chain(&info.sources) {
         // An unreachable origin causes no error. `active` is negative before its first heartbeat.
         let silence = if source.active.0 < 0 {
@@ -109,60 +110,23 @@ fn check_messages(found: &mut Found<'_>, info: &StreamInfo, losses: Losses) {
     }
 }
 
-fn check_capacity(found: &mut Found<'_>, info: &StreamInfo, health: &StreamHealth) {
-    let StreamInfo { config, state, .. } = info;
-    let (fill, limit) = (percent(state.bytes, config.max_bytes), "max_bytes")
-        .max((percent(state.messages, config.max_msgs), "max_msgs"));
-    let is_nearly_full = config.discard == Discard::New && !config.sealed && fill >= NEARLY_FULL_PERCENT;
-    let (is_rejecting, rejected) = (is_recent(health.rejected, info.ts), || messages(health.rejected.count));
-    if is_nearly_full && (fill >= 100 || is_rejecting) {
-        found.add(
-            Critical,
-            Kind::Full,
-            format!(
-                "At {fill}% of {limit}, and has rejected {}. Raise the limit, or remove messages.",
-                rejected()
-            ),
-        );
-    } else if is_nearly_full {
-        found.add(
-            Warning,
-            Kind::NearlyFull,
-            format!("At {fill}% of {limit}. A full stream rejects new messages."),
-        );
-    } else if is_rejecting {
-        // With `discard_new_per_subject`, a rejection is the intended answer to a repeated key.
-        let severity = if config.discard_new_per_subject { Info } else { Warning };
-        found.add(
-            severity,
-            Kind::Rejecting,
-            format!("Has rejected {}. The last error was: {}.", rejected(), health.last_rejection),
-        );
-    }
-}
-
-/// The limits that an account has nearly reached.
+/// Reports an account that has nearly all the streams that it may have. Its largest stream reports its storage.
 pub fn of_account(stats: &AccountStats) -> Vec<Problem> {
     let mut found = Found::default();
-    let mut check = |tier: &str, used: [u64; 3], limits: &Limits| {
-        let named = [
-            ("file storage", limits.max_storage),
-            ("memory storage", limits.max_memory),
-            ("streams", limits.max_streams),
-        ];
-        for (used, (name, limit)) in used.into_iter().zip(named) {
-            if let fill @ NEARLY_FULL_PERCENT.. = percent(used, limit) {
-                found.add(
-                    if fill >= 100 { Critical } else { Warning },
-                    Kind::AccountLimit,
-                    format!("At {fill}% of its limit for {tier}{name}."),
-                );
-            }
+    let mut check = |tier: &str, streams: i64, limits: &Limits| {
+        if let fill @ NEARLY_FULL_PERCENT.. = percent(streams.unsigned_abs(), limits.max_streams) {
+            found.add(
+                if fill >= 100 { Critical } else { Warning },
+                Kind::AccountLimit,
+                format!(
+                    "At {fill}% of its limit for {tier}streams. Delete streams, or raise its max_streams."
+                ),
+            );
         }
     };
-    check("", [stats.storage, stats.memory, stats.streams.unsigned_abs()], &stats.limits);
+    check("", stats.streams, &stats.limits);
     for (name, tier) in &stats.tiers {
-        check(&format!("{name} "), [tier.storage, tier.memory, tier.streams.unsigned_abs()], &tier.limits);
+        check(&format!("{name} "), tier.streams, &tier.limits);
     }
     found.worst_first()
 }
@@ -186,6 +150,8 @@ mod tests {
             (json!({"config": limited("old")}), None),
             (json!({"config": {"retention": "workqueue"}, "state": {"messages": 1}}), Some(Kind::NoReaders)),
             (json!({"config": limited("new")}), Some(Kind::NearlyFull)),
+            (json!({"config": limited("new"), "state": {"bytes": 80}}), Some(Kind::NearlyFull)),
+            (json!({"config": limited("new"), "state": {"bytes": 79}}), None),
             (json!({"config": limited("new"), "health": rejected("00:51")}), Some(Kind::Full)),
             (json!({"health": rejected("00:51")}), Some(Kind::Rejecting)),
             (json!({"health": rejected("00:50")}), None),
@@ -196,7 +162,7 @@ mod tests {
         ] {
             let mut info =
                 document(changes.clone(), json!({"config": {}, "state": {"bytes": 95}, "health": {}}));
-            add_to_stream(&mut info, Losses::default());
+            add_to_stream(&mut info, Losses::default(), &[]);
             assert!(
                 info.health.unwrap().problems.iter().map(|problem| problem.kind).eq(expected),
                 "{changes}"
@@ -209,7 +175,7 @@ mod tests {
         for limit in ["max_bytes", "max_msgs"] {
             let config = json!({"config": {"discard": "new", limit: 10}});
             let mut info = document(config, json!({"state": {"bytes": 10, "messages": 10}, "health": {}}));
-            add_to_stream(&mut info, Losses::default());
+            add_to_stream(&mut info, Losses::default(), &[]);
             assert!(info.health.unwrap().problems[0].detail.starts_with(&format!("At 100% of {limit},")));
         }
     }

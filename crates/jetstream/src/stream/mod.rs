@@ -57,6 +57,8 @@ use crate::consumer::{Budget, Consumer};
 use crate::effect::{Effect, Effects};
 pub use crate::facts;
 use crate::facts::{Identity, StreamFacts};
+use crate::headroom::{self, LimitUse};
+use crate::limits::Limits;
 use crate::outside::Outside;
 
 /// One replica of a stream.
@@ -136,6 +138,13 @@ impl Stream {
     /// The memory that a replica takes for its indexes, schedules, message ids and, in a memory stream, its messages.
     pub fn memory_bytes(&self) -> u64 {
         self.state.memory_bytes(self.state.store.overhead()) + self.state.dedupe.bytes()
+    }
+
+    /// The nearly full limits of server and account that this stream reports. Only its leader does.
+    /// `quorum_full_at` must be current: an idle stream has an old value from [`Self::set_quorum_full_at`].
+    pub fn near_limits(&self, limits: &Limits, quorum_full_at: Option<u64>) -> Vec<LimitUse> {
+        let own = self.usage.holding().filter(|_| self.leader.is_some());
+        own.map(|own| headroom::near_limits(limits, own, quorum_full_at)).unwrap_or_default()
     }
 
     /// The store's counters.

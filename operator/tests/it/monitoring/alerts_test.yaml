@@ -11,6 +11,8 @@ tests:
       - { series: 'myelin_jetstream_set_aside_copies{nats_cluster="demo"}', values: 0x30 1x90 }
       - { series: 'gnatsd_varz_jetstream_stats_storage{nats_cluster="demo"}', values: 80x30 90x90 }
       - { series: 'gnatsd_varz_jetstream_config_max_storage{nats_cluster="demo"}', values: 100x121 }
+      - series: 'myelin_jetstream_headroom_ratio{namespace="n", pod="demo-0", account="APP", limit="message_ids", stream_name="orders"}'
+        values: 0.21x30 0.2x90
       - { series: 'myelin_jetstream_slow_syncs_total{nats_cluster="demo"}', values: 3x30 4+1x90 }
       - { series: 'myelin_slow_consumers_total{nats_cluster="demo"}', values: 3x30 4+1x90 }
       - { series: 'natsop_object_ready{nats_cluster="demo"}', values: 1x30 0x90 }
@@ -34,6 +36,14 @@ tests:
       - { series: 'myelin_jetstream_problem{kind="DeadLettersWaiting"}', values: _x31 1x90 }
       - { series: 'myelin_jetstream_problem{kind="SourceFailing", severity="critical"}', values: _x31 1x90 }
       - { series: 'myelin_jetstream_problem{kind="NearlyFull"}', values: _x31 1x90 }
+    alert_rule_test:
+      - alertname: MyelinLimitAlmostReached
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: { severity: warning, namespace: "n", pod: demo-0, account: APP, limit: message_ids, stream_name: orders }
+            exp_annotations:
+              summary: n/demo-0 has 20% left of its limit for message_ids. In account APP, stream orders uses most. Shorten its duplicate_window, or raise the limit.
+              runbook: docs/guides/runbooks.md#myelinlimitalmostreached
     promql_expr_test:
       - expr: ALERTS
         eval_time: 30m
@@ -47,6 +57,8 @@ tests:
           - { labels: '{alertname="MyelinStreamFault"}', value: 1 }
           - { labels: '{alertname="MyelinCopySetAside"}', value: 1 }
           - { labels: '{alertname="MyelinStorageAlmostFull"}', value: 1 }
+          - { labels: '{alertname="MyelinLimitAlmostReached"}', value: 1 }
+          - { labels: '{alertname="MyelinStreamAlmostFull"}', value: 1 }
           - { labels: '{alertname="MyelinBackupLagging"}', value: 1 }
           - { labels: '{alertname="MyelinSlowDisk"}', value: 1 }
           - { labels: '{alertname="MyelinSlowConsumers"}', value: 1 }

@@ -130,6 +130,8 @@ async fn the_dashboard_alerts_and_reference_match_a_running_cluster() {
         "consumer next orders worker",
         // One problem for each alert.
         "stream add full --subjects full --max-msgs 1 --discard new --defaults",
+        "stream add filling --subjects filling --max-msgs 5 --discard new --defaults",
+        "pub filling job --jetstream --count 4",
         "stream add small --subjects small --max-msgs 1 --defaults",
         "consumer add small absent --pull --defaults",
         "consumer add small faulty --pull --defaults --metadata myelin.dev/dead-letter-subject=full",

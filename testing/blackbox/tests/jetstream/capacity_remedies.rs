@@ -28,6 +28,13 @@ async fn await_accepted(js: &mut JetStream, remedy: &str, subject: &str, bytes: 
     .await;
 }
 
+async fn await_problem(js: &mut JetStream, words: &str) {
+    eventually(words, async || {
+        js.ok("PROBLEMS", Value::Null).await.to_string().contains(words).then_some(())
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn indexes_and_ids_have_filled_the_storage() {
     let Some((mut volume, mut server, mut js)) = on_small_volume("max_file_store: 27MB").await else {
@@ -69,6 +76,7 @@ async fn the_volume_is_full() {
     volume.fill();
     publish_until_refused(&mut js).await;
     server.await_log("or enlarge the volume").await;
+    await_problem(&mut js, "server's file storage is at 100%").await;
     volume.resize(64);
     await_accepted(&mut js, "enlarge the volume", "S", 300_000).await;
 }
@@ -136,6 +144,7 @@ async fn the_followers_are_full() {
     for remedy in ["remove messages", "raise the storage limits"] {
         let refusal = flood(&mut js, |_| ("S".to_owned(), String::new(), "x".repeat(1000))).await;
         assert!(refusal.contains("replicas have room") && refusal.contains(remedy), "{refusal}");
+        await_problem(&mut js, "server's file storage").await;
         if remedy == "remove messages" {
             js.ok("STREAM.PURGE.S", Value::Null).await;
         } else {

@@ -76,6 +76,12 @@ async fn accounts_that_have_filled_the_memory_with_ids_do_not_stop_a_modest_one(
     let expected = [21_000..23_000, 3000..4200, 500..700, 300..301];
     assert!(stored.iter().zip(expected).all(|(ids, range)| range.contains(ids)), "{stored:?}");
     assert!(memory(&server, "message_ids", "A").await <= stored[0] as u64 * 46);
+    let page = server.get("/metrics").await.body;
+    let headroom = |account| {
+        let series = format!(r#"account="{account}",limit="message_ids",stream_name="S"}} "#);
+        page.split_once(&series).and_then(|(_, rest)| rest.lines().next()?.parse::<f64>().ok()).expect(&page)
+    };
+    assert!(headroom("A") == 0.0 && headroom("MODEST") > 0.2, "{page}");
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@ mod backups;
 mod bad_disks;
 mod durables;
 mod handover;
+mod headroom;
 mod health;
 mod large_streams;
 mod lost_history;

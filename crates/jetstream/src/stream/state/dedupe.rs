@@ -25,12 +25,9 @@ use store::Timestamp;
 
 use self::index::Index;
 use self::records::{Records, SEEN_BYTES, Seen};
+use crate::headroom::{ID_MEMORY_BYTES, IDS_MAX};
 use crate::limits::Limits;
 
-/// Most ids in one window: 2 GiB of the 4 GiB that a checkpoint can hold.
-const IDS_MAX: usize = 1 << 26;
-/// Most memory per id of a large window: its record, which the store shares, and its part of the index.
-const ID_MEMORY_BYTES: u64 = 44;
 /// Ids that expire at each insertion, so that one publish never pays for a long pause.
 const EXPIRE_PER_INSERT: usize = 64;
 /// Ids that expire at one timeout, for the same reason.

@@ -8,6 +8,7 @@ mod changes;
 mod consumers;
 mod displaced;
 mod harness;
+mod headroom;
 mod import;
 mod inactivity;
 mod model;

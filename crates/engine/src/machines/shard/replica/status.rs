@@ -86,9 +86,11 @@ impl Reporter<'_> {
             let restarted = assignment.branch.as_ref().map_or(0, |own| own.began).max(assignment.emptied);
             let restarted =
                 (restarted > 0 && self.local.is_durable()).then(|| api_time(Timestamp(restarted)));
+            let quorum_full_at = cx.quorum_full_at(self.local.group, self.local.asset.config.storage);
             problems::add_to_stream(
                 info,
                 Losses { restarted, was_damaged: self.local.stream.last_loss().is_some(), dead_letters },
+                &self.local.stream.near_limits(&self.local.account.limits.load(), quorum_full_at),
             );
         }
         response
