@@ -8,10 +8,12 @@ mod jetstream;
 mod lagging;
 mod mqtt;
 mod operator_mode;
+mod probe;
 mod publish;
 mod readings;
 mod request;
 mod subscriptions;
+mod table;
 mod transports;
 mod workloads;
 

@@ -7,9 +7,9 @@ use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::{Value, json};
 
 use super::fleet::{Fleet, STREAM};
-use super::table::{Row, Table, nanoseconds};
-use super::{connect, cool, create_stream, pod, probe, processes, row_time_max, settle};
-use crate::cases::Settings;
+use super::{connect, cool, create_stream, pod, processes, row_time_max, settle};
+use crate::cases::table::{Row, Table, nanoseconds};
+use crate::cases::{Settings, probe};
 use crate::cluster::{Cluster, NAMES, lead_on, lead_on_first};
 use crate::frames::publish;
 use crate::measure::{Measure, Unit, disk_read_bytes, peak_rss};

@@ -6,9 +6,7 @@
 mod bucket;
 mod failover;
 mod fleet;
-mod probe;
 mod single;
-mod table;
 
 use std::thread;
 use std::time::{Duration, Instant};

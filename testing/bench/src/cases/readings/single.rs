@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use super::bucket::Bucket;
 use super::fleet::{Fleet, SITES, STREAM};
-use super::table::{Row, Table, nanoseconds};
-use super::{connect, cool, create_stream, pod, probe, processes, row_time_max, settle, stream_state};
-use crate::cases::Settings;
+use super::{connect, cool, create_stream, pod, processes, row_time_max, settle, stream_state};
+use crate::cases::table::{Row, Table, nanoseconds};
+use crate::cases::{Settings, probe};
 use crate::client::STORE_PATIENCE;
 use crate::frames::publish;
 use crate::measure::{
