@@ -253,6 +253,8 @@ stage_seeds() {
   if [ "$tier" = sample ]; then
     runs=$(sample_seeds 10000 20)
     attempt xargs -t -L 1 -P "$(nproc)" "$target/debug/sim" <<< "$(sim_runs "${runs%..*}" "${runs#*..}")"
+    # The number selects one pair of the cost table.
+    attempt "$target/debug/sim" --costs "$(rotation 1000000)"
     return $status
   fi
   if [[ ${SIM_SEEDS:-10000} =~ ^(([0-9]+)\.\.)?([0-9]+)$ ]]; then

@@ -10,7 +10,7 @@
 //! | `marks` | records the rare branches that the engine takes |
 //! | `testbed` | a cluster with production settings, and a client that follows a script |
 //! | `drill` | puts the testbed through one kind of trouble, and bounds the time and traffic that it takes |
-//! | [`cost`] | counts the work of each operation on a small and a large stream |
+//! | [`cost`] | counts the work and memory of each operation at a small and a large size |
 //! | `scripted` | tests that play one fixed situation on the testbed |
 //! | `plant` | breaks the host or the disk on purpose, to show that each [`Rule`] can fail |
 

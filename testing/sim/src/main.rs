@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::process::ExitCode;
 
-use sim::cost::Dimension;
+use sim::cost::Case;
 use sim::{Drill, Mark, Outcome, SERVER_COUNTS, Scenario, Script};
 use tracing::Level;
 
 const USAGE: &str = "usage: sim [--seeds FROM..TO | --seed SEED | --shrink SEED | --script FILE] \
-                     [--servers 1|3|5|6|7|9 | --drill NAME|all] [--costs DIMENSION|all] [--backups on] \
+                     [--servers 1|3|5|6|7|9 | --drill NAME|all] [--costs CASE|NUMBER|pairs|all] [--backups on] \
                      [--log info|debug|trace]";
 /// Seeds between progress lines.
 const PROGRESS_INTERVAL: u64 = 1000;
@@ -20,7 +20,7 @@ struct Arguments {
     seeds: Range<u64>,
     servers: Option<usize>,
     drills: Vec<Drill>,
-    costs: Vec<Dimension>,
+    costs: Vec<Case>,
     has_backups: bool,
     log: Option<Level>,
     shrinks: bool,
@@ -48,14 +48,20 @@ impl Arguments {
             }
             "--drill" if value == "all" => self.drills.extend(Drill::ALL),
             "--drill" => self.drills.push(Drill::named(value)?),
-            "--costs" if value == "all" => self.costs.extend(Dimension::ALL),
-            "--costs" => self.costs.push(Dimension::ALL.into_iter().find(|own| format!("{own:?}") == value)?),
+            "--costs" if value == "all" => self.costs.extend(Case::all()),
+            "--costs" if value == "pairs" => self.costs.extend(Case::pairs()),
+            "--costs" => self.costs.push(Case::named(value).or_else(|| numbered_pair(value))?),
             "--backups" if value == "on" => self.has_backups = true,
             "--log" => self.log = Some(value.parse().ok()?),
             _ => return None,
         }
         Some(())
     }
+}
+
+/// Any number selects a pair, so that a sample can rotate through them.
+fn numbered_pair(number: &str) -> Option<Case> {
+    Case::pairs().nth(number.parse::<usize>().ok()? % Case::pairs().count())
 }
 
 fn main() -> ExitCode {
@@ -74,10 +80,8 @@ fn main() -> ExitCode {
         let value = words.next().unwrap_or_default();
         if arguments.set(&flag, &value).is_none() {
             let drills = Vec::from_iter(Drill::ALL.iter().map(|drill| drill.name)).join(", ");
-            eprintln!(
-                "invalid argument: {flag} {value}\n{USAGE}\ndrills: {drills}\ndimensions: {:?}",
-                Dimension::ALL
-            );
+            let cases = Vec::from_iter(Case::all().map(|case| case.to_string())).join(", ");
+            eprintln!("invalid argument: {flag} {value}\n{USAGE}\ndrills: {drills}\ncases: {cases}");
             return ExitCode::FAILURE;
         }
     }
@@ -166,11 +170,11 @@ fn run_drills(arguments: &Arguments) -> u64 {
 }
 
 /// Returns the number of failures.
-fn print_costs(dimensions: &[Dimension]) -> u64 {
+fn print_costs(cases: &[Case]) -> u64 {
     let mut failed = 0;
-    for dimension in dimensions {
-        for comparison in dimension.compare() {
-            println!("{dimension:?}: {comparison}");
+    for case in cases {
+        for comparison in case.compare() {
+            println!("{case}: {comparison}");
             failed += u64::from(!comparison.passes());
         }
     }

@@ -76,6 +76,8 @@ pub enum Rule {
     WrongTime,
     /// The WAL keeps growing.
     LogGrows,
+    /// A process holds more than a fixed amount of memory that is neither charged nor evictable.
+    Uncharged,
     /// The engine panicked.
     Panic,
 }

@@ -73,7 +73,7 @@ const ROOMS: &[Room] = &[
     Room { name: "bench", uses: &["subject", "api", "protocol", "jwt", "routing"], tests_use: &["testkit"] },
     Room {
         name: "sim",
-        uses: &["subject", "api", "store", "multiraft", "jetstream", "backup", "engine"],
+        uses: &["subject", "budget", "api", "store", "multiraft", "jetstream", "backup", "engine"],
         tests_use: &[],
     },
     Room {

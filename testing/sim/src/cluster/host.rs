@@ -27,6 +27,8 @@ pub(super) struct SimHost {
     /// The power can fail in the middle of a turn. Nothing leaves the server after that.
     pub(super) disk: FaultDisk,
     pub(super) wal: Weak<Mutex<Option<WalWriter>>>,
+    /// The buffers of [`Plant::BuffersKept`].
+    pub(super) leaked: Arc<Mutex<Vec<Vec<u8>>>>,
 }
 
 impl Host for SimHost {
@@ -128,6 +130,9 @@ impl Publisher for SimHost {
             let (reply, body) = (message.reply.map(text), Bytes::copy_from_slice(message.payload));
             let message = Box::new(Message { to, subject, reply, headers, body });
             let mut world = self.world.lock();
+            if world.planted.is(Plant::BuffersKept) {
+                self.leaked.lock().push(Vec::with_capacity(32 << 10));
+            }
             world.charge_operation(self.server, message.size());
             world.emit(self.server, Output::Message { account: account.to_owned(), message });
         }

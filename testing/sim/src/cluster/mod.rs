@@ -3,6 +3,7 @@
 mod all_servers;
 mod backups;
 mod bucket;
+mod footprint;
 mod hardware;
 mod host;
 mod image;
@@ -29,6 +30,7 @@ use crate::rule::{Checked, ensure, violation};
 use crate::time::Clock;
 pub(crate) use backups::{Backups, State};
 pub(crate) use bucket::{BucketConditions, LATE_EFFECT_MAX, ObjectStore};
+pub(crate) use footprint::Footprint;
 pub(crate) use hardware::{CpuCost, DiskSpeed};
 pub(crate) use image::{Contents, Image};
 pub(crate) use keys::Keys;
@@ -67,6 +69,15 @@ impl Cluster {
 
     pub(crate) fn clock(&self) -> Clock {
         self.world.lock().clock
+    }
+
+    /// The memory of the processes that were killed since the last call.
+    pub(crate) fn take_footprints(&mut self) -> Checked<Vec<Footprint>> {
+        let ended = self.servers.iter_mut().flat_map(|server| std::mem::take(&mut server.footprints));
+        let all = Vec::from_iter(ended).into_iter().collect::<Option<_>>();
+        all.ok_or_else(|| {
+            violation!(Uncharged, "a process was not freed when it ended, so its memory is unknown")
+        })
     }
 
     /// The time until all work in progress has ended. It keeps the cost that it had when it began.

@@ -96,6 +96,10 @@ impl Process {
         self.phase == Phase::Serving
     }
 
+    pub(super) fn is_stopping(&self) -> bool {
+        self.phase == Phase::Stopping
+    }
+
     pub(super) fn is_backup_turn(&self, task: Task) -> bool {
         matches!(task, Task::Machine(number) if self.threads[number].is_backup)
     }

@@ -16,12 +16,13 @@ use store::disk::reserve::ReserveDisk;
 use store::wal;
 
 use super::backups::Backups;
+use super::footprint::Footprint;
 use super::hardware::Hardware;
 use super::host::SimHost;
 use super::keys::Keys;
 use super::process::{Process, Task};
 use super::timed_disk::Timed;
-use super::world::{Endpoint, World, server_name};
+use super::world::{Endpoint, Event, World, server_name};
 use crate::marks;
 use crate::message::{ACCOUNT, NEIGHBOUR, SYSTEM_ACCOUNT};
 use crate::plant::Plant;
@@ -57,6 +58,8 @@ pub(crate) struct Server {
     pub(crate) backups: Option<Backups>,
     /// The reports of ended processes, for [`Self::take_reports`].
     reports: Vec<(Report, bool)>,
+    /// The memory of killed processes. `None` for one that could not be measured.
+    pub(super) footprints: Vec<Option<Footprint>>,
     syncs_lazily: bool,
     world: Arc<Mutex<World>>,
 }
@@ -93,6 +96,7 @@ impl Server {
             rebalance: None,
             backups,
             reports: Vec::new(),
+            footprints: Vec::new(),
             syncs_lazily,
             world,
         }
@@ -222,6 +226,7 @@ impl Server {
             server: self.index,
             disk: self.disk.clone(),
             wal: Weak::new(),
+            leaked: Arc::default(),
         };
         // The driver makes the store directory durable.
         let created = self.disk.create_dir_all(&config.dir).and_then(|()| self.disk.sync_dir(Path::new("/")));
@@ -288,9 +293,14 @@ impl Server {
     }
 
     fn release_process(&mut self) {
-        self.process = None;
         // Its jobs and handlers are dropped after the lock.
-        let _endpoint = std::mem::take(&mut self.world.lock().endpoints[self.index]);
+        let mut endpoint = std::mem::take(&mut self.world.lock().endpoints[self.index]);
+        endpoint.events.retain(|_, event| !matches!(event, Event::Arrival(_) | Event::Output(_)));
+        // A process that stops has returned its charges, and dropped its streams.
+        if let Some(process) = self.process.take().filter(|process| !process.is_stopping()) {
+            let (disk, charges) = (Arc::clone(&process.engine.config().disk), Footprint::of(&process.engine));
+            self.footprints.push(charges.release((process, endpoint), &disk));
+        }
         self.world.lock().network.disconnect(self.index);
     }
 

@@ -14,7 +14,7 @@ use crate::testbed::Testbed;
 use crate::time::{DAY, SECOND};
 
 /// The follower that falls behind.
-const FOLLOWER: usize = 2;
+pub(super) const FOLLOWER: usize = 2;
 
 impl Setup {
     /// Lets a follower miss a few messages.

@@ -2,15 +2,21 @@
 
 use serde_json::{Value, json};
 
-use super::Dimension::{self, Consumers, Messages, PendingAcks, Schedules, Subjects};
+use super::Dimension::{
+    self, Consumers, Messages, PendingAcks, Readers, Schedules, Streams, Subjects, Watchers,
+};
+use super::copies::FOLLOWER;
 use super::row::{Row, row};
-use super::setup::{NEVER, PAUSE, RARE, Setup};
+use super::setup::{NEVER, PAUSE, RARE, READERS, Setup};
 use crate::message::{ACCOUNT, Message, SYSTEM_ACCOUNT};
 use crate::time::{SECOND, api_time};
 
 /// The dimensions of the work queue and of the key-value bucket.
 const QUEUE: &[Dimension] = &[Messages, PendingAcks];
 const BUCKET: &[Dimension] = &[Subjects];
+/// Readers and watchers are consumers too.
+const CONSUMERS: &[Dimension] = &[Consumers, Readers, Watchers];
+const CONSUMERS_AND_SCHEDULES: &[Dimension] = &[Consumers, Readers, Watchers, Schedules];
 
 const LOADS_STATE: &str = "it loads the state, and recounts runs with deletions";
 const DESCRIBES_ALL: &str = "it describes every consumer";
@@ -87,8 +93,8 @@ pub(super) const ROWS: &[Row] = &[
     .with_checkpoint()
     .grows(&Dimension::ALL, "it loads the state, and reads the WAL"),
     row("INFO", |s| s.call("INFO")),
-    row("PROBLEMS", |s| s.call("PROBLEMS")).after(Setup::scrape).grows(&[Consumers], DESCRIBES_ALL),
-    row("a scrape", Setup::scrape).grows(&[Consumers], DESCRIBES_ALL),
+    row("PROBLEMS", |s| s.call("PROBLEMS")).after(Setup::scrape).grows(CONSUMERS, DESCRIBES_ALL),
+    row("a scrape", Setup::scrape).grows(CONSUMERS, DESCRIBES_ALL),
     row("SERVER.DIGEST", |s| {
         assert!(
             s.bed.api(0, SYSTEM_ACCOUNT, &format!("SERVER.DIGEST.{ACCOUNT}.S"), "")["digest"].is_string()
@@ -213,13 +219,13 @@ pub(super) const ROWS: &[Row] = &[
     row("STREAM.PURGE of a subject", |s| {
         s.expect("STREAM.PURGE.S", json!({"filter": "S.rare.8"}), "/purged", RARE)
     })
-    .grows(&[Consumers], MOVES_ALL),
+    .grows(CONSUMERS, MOVES_ALL),
     row("STREAM.PURGE that keeps some", |s| {
         s.expect("STREAM.PURGE.S", json!({"filter": "S.rare.7", "keep": 2}), "/purged", RARE - 2);
     })
-    .grows(&[Consumers], MOVES_ALL),
+    .grows(CONSUMERS, MOVES_ALL),
     row("STREAM.PURGE of the oldest", |s| s.expect("STREAM.PURGE.S", json!({"seq": 5}), "/purged", 3))
-        .grows(&[Consumers], MOVES_ALL),
+        .grows(CONSUMERS, MOVES_ALL),
     row("CONSUMER.INFO after purges", |s| s.call("CONSUMER.INFO.S.busy")),
     row("a publish at max_msgs", |s| s.publish("S.new", &[])).after(|s| s.limit_to("max_msgs", "messages")),
     row("a publish at max_bytes", |s| s.publish("S.new", &[]))
@@ -242,23 +248,24 @@ pub(super) const ROWS: &[Row] = &[
         (0..200).for_each(|step| s.publish(&format!("K.{}", 5 + step * 397 % s.size(Subjects, 790, 0)), &[]))
     })
     .only(BUCKET)
+    .on_files()
     .grows(BUCKET, "it loads the state"),
     row("a put of a quiet subject", |s| {
         s.publish("K.quiet", &[]);
         expect_subject(s, "K", "K.quiet", 2);
     })
     .after(|s| {
-        s.ask("STREAM.UPDATE.K", Setup::bucket(2));
+        s.ask("STREAM.UPDATE.K", s.bucket(2));
         s.publish("K.quiet", &[]);
     })
     .only(BUCKET),
     row("a put that discard_new_per_subject refuses", |s| s.expect_error("K.quiet", Value::Null, 10077))
         .after(|s| {
-            let mut config = Setup::bucket(2);
+            let mut config = s.bucket(2);
             config["discard_new_per_subject"] = true.into();
             s.ask("STREAM.UPDATE.K", config);
         })
-        .before(|s| drop(s.ask("STREAM.UPDATE.K", Setup::bucket(1))))
+        .before(|s| drop(s.ask("STREAM.UPDATE.K", s.bucket(1))))
         .only(BUCKET),
     row("a subject delete marker", |s| {
         s.publish("K.3", &[("Nats-TTL", "1s")]);
@@ -280,48 +287,65 @@ pub(super) const ROWS: &[Row] = &[
     })
     .with_checkpoint()
     .grows(&Dimension::ALL, LOADS_STATE)
-    .writes(&[Consumers], "the shutdown saves the catalogue, which lists every durable"),
-    row("a start", start).after(|s| s.bed.stop(0)).grows(&Dimension::ALL, LOADS_STATE),
+    .writes(CONSUMERS, "the shutdown saves the catalogue, which lists every durable"),
+    row("a start", start).after(|s| s.bed.stop(0)).on_files().grows(&Dimension::ALL, LOADS_STATE),
     row("STREAM.LEADER.STEPDOWN", |s| step_down(s, "STREAM.LEADER.STEPDOWN.S"))
         .after(replicate)
-        .grows(&[Consumers], "it starts every consumer"),
+        .grows(CONSUMERS, "it starts every consumer"),
     row("CONSUMER.LEADER.STEPDOWN", |s| step_down(s, "CONSUMER.LEADER.STEPDOWN.S.one"))
-        .grows(&[Consumers], "it starts every consumer"),
-    row("a scrape of a new leader", Setup::scrape)
-        .grows(&[Messages, Subjects, Consumers], "it counts every backlog"),
-    row("a follower catches up from the log", Setup::catch_up).after(Setup::cut_off_follower),
+        .grows(CONSUMERS, "it starts every consumer"),
+    row("a scrape of a new leader, for each reader", |s| {
+        s.scrape();
+        s.operations = s.size(Readers, READERS, 1);
+    })
+    .grows(&[Messages, Subjects, Consumers, Watchers], "it counts every backlog"),
+    row("a follower catches up from the log", Setup::catch_up).after(Setup::cut_off_follower).long(),
     row("a follower catches up from a snapshot", Setup::catch_up)
         .after(|s| {
             s.cut_off_follower();
             s.checkpoint();
         })
-        .writes(&[Consumers, PendingAcks, Schedules], "it receives every consumer and schedule"),
+        .long()
+        .on_files()
+        .writes(
+            &[Consumers, Readers, Watchers, PendingAcks, Schedules],
+            "it receives every consumer and schedule",
+        ),
+    row("the memory of a follower", |s| s.bed.kill(FOLLOWER)).before(|s| {
+        s.bed.start(FOLLOWER);
+        s.bed.run_for(10 * SECOND);
+    }),
     row("BACKUP.CREATE after a publish", |s| {
         s.publish("S.new", &[]);
         s.back_up();
     })
     .after(Setup::enable_backups)
-    .grows(&[Consumers, Schedules], CAPTURES_ALL),
+    .on_files()
+    .grows(CONSUMERS_AND_SCHEDULES, CAPTURES_ALL),
     row("BACKUP.CREATE after a put", |s| {
         s.publish("K.5", &[]);
         s.back_up();
     })
-    .only(BUCKET),
+    .only(BUCKET)
+    .on_files(),
     row("BACKUP.CREATE after an ack and a schedule", |s| {
         s.fetch("busy", 1);
         s.answer("+ACK");
         s.schedule("S.schedule.0", NEVER);
         s.back_up();
     })
-    .grows(&[Consumers, Schedules], CAPTURES_ALL)
+    .on_files()
+    .grows(CONSUMERS_AND_SCHEDULES, CAPTURES_ALL)
     .writes(&[PendingAcks], "it saves the pending acks of each changed consumer"),
     row("BACKUP.RESTORE", |s| {
         let streams = json!([{"account": ACCOUNT, "name": "S", "as": "COPY"}]);
         s.run_job("BACKUP.RESTORE", &json!({"id": "copy", "streams": streams}));
     })
     .before(|s| s.call("STREAM.DELETE.COPY"))
+    .on_files()
     .copies(),
-    row("BACKUP.INFO", |s| assert!(s.bed.api(0, SYSTEM_ACCOUNT, "BACKUP.INFO", "")["streams"].is_u64())),
+    row("BACKUP.INFO", |s| assert!(s.bed.api(0, SYSTEM_ACCOUNT, "BACKUP.INFO", "")["streams"].is_u64()))
+        .on_files(),
     row("CONSUMER.PEER.REMOVE", |s| remap_consumer(s, "REMOVE")),
     row("CONSUMER.PEER.EVACUATE", |s| remap_consumer(s, "EVACUATE")),
     row("STREAM.PEER.REMOVE", |s| s.replace_follower(ACCOUNT, "STREAM.PEER.REMOVE.S", "peer"))
@@ -343,12 +367,14 @@ pub(super) const ROWS: &[Row] = &[
     row("CONSUMER.DELETE with interest retention", |s| s.call("CONSUMER.DELETE.S.brief"))
         .after(|s| drop(s.consumer("brief", json!({"deliver_policy": "new"})))),
     row("STREAM.PURGE of everything", |s| s.call("STREAM.PURGE.S"))
-        .grows(&[Consumers, Schedules], "it moves every consumer, and removes every schedule"),
+        .grows(CONSUMERS_AND_SCHEDULES, "it moves every consumer, and removes every schedule")
+        .grows_in_memory(&[Messages], "it frees every message"),
     row("STREAM.DELETE", |s| s.call("STREAM.DELETE.S")),
     row("STREAM.RESTORE", Setup::restore_snapshot).copies(),
     row("ACCOUNT.PURGE", |s| {
         assert_eq!(s.bed.api(0, SYSTEM_ACCOUNT, &format!("ACCOUNT.PURGE.{ACCOUNT}"), "")["initiated"], true);
-    }),
+    })
+    .writes(&[Streams], "it deletes every stream"),
 ];
 
 #[cfg(test)]

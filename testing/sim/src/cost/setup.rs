@@ -1,6 +1,6 @@
-//! The stream `S` on which operations are measured. It has small blocks, and its server a small cache.
+//! The servers on which operations are measured, with small blocks and a small cache, and the stream `S`.
 //!
-//! Whatever its size, each subject `S.rare.<digit>` has [`RARE`] messages, which are spread over the whole stream.
+//! Whatever the size of `S`, each subject `S.rare.<digit>` has [`RARE`] messages, which are spread over the whole stream.
 //! Some rows add the work queue `Q`, the key-value bucket `K` and the staged stream `I`.
 
 use std::ops::Range;
@@ -10,12 +10,14 @@ use bytes::Bytes;
 use jetstream::request::{HealthDetail, Request};
 use serde_json::{Value, json};
 
-use super::Dimension;
+use super::{Case, Dimension};
 use crate::message::{ACCOUNT, Message};
-use crate::testbed::{MIB, Testbed};
+use crate::testbed::{KIB, MIB, Testbed};
 use crate::time::{SECOND, api_time};
 
 pub(super) const RARE: usize = 8;
+/// The readers of `S` before their number grows.
+pub(super) const READERS: usize = 5;
 /// The time before each operation. After it, the servers' caches are empty and a checkpoint has ended.
 pub(super) const PAUSE: u64 = 7 * SECOND;
 /// The first message and its delivery are so much older than all others.
@@ -23,11 +25,18 @@ const HEAD_START: u64 = 5 * SECOND;
 /// An ack wait that does not end.
 pub(super) const NEVER: u64 = 9000 * SECOND;
 const PUBLISH_BATCH: usize = 500;
+/// The free space before it shrinks, in WAL segments. A volume at the operator's limit has 16 for the WAL and to spare.
+const FREE_SEGMENTS: usize = 160;
 
 pub(super) struct Setup {
     pub(super) bed: Testbed,
-    /// The dimension that grows, and its factor.
-    scale: (Dimension, usize),
+    case: Case,
+    /// The factor of the dimensions that grow.
+    factor: usize,
+    /// A row that repeats its operation sets this, and its work is divided by it.
+    pub(super) operations: usize,
+    /// A row that starts a server and kills it sets this to the most bytes that the start has allocated.
+    pub(super) peak: Option<u64>,
     config: Value,
     /// When the first message was published and delivered.
     began: u64,
@@ -40,26 +49,45 @@ pub(super) struct Setup {
 }
 
 impl Setup {
-    pub(super) fn new(dimension: Dimension, factor: usize) -> Self {
-        let mut bed = Testbed::with(3, 1, |config, settings| {
+    fn new(bed: Testbed, case: Case, factor: usize) -> Self {
+        let (config, began, snapshot, middle, acks) = Default::default();
+        Self { bed, case, factor, operations: 1, peak: None, config, began, snapshot, middle, acks }
+    }
+
+    /// One server without streams. As in production, a block is as large as a WAL segment, and the cache holds only
+    /// about a dozen indexes of blocks with many subjects.
+    pub(super) fn with_large_blocks(case: Case, factor: usize) -> Self {
+        const BYTES: u64 = 128 * KIB as u64;
+        let bed = Testbed::with(1, 1, |config, settings| {
+            (config.block_bytes, config.wal.segment_bytes) = (BYTES as u32, BYTES);
+            (config.checkpoint_bytes, config.inflight_bytes_max) = (BYTES / 2, BYTES);
+            config.open_bytes_max = 4 * BYTES;
+            settings.working_memory = 4 * MIB as u64;
+        });
+        Self::new(bed, case, factor)
+    }
+
+    /// Three servers, of which the first has `S`.
+    pub(super) fn with_stream(case: Case, factor: usize) -> Self {
+        let bed = Testbed::with(3, 1, |config, settings| {
             (config.block_bytes, config.checkpoint_bytes) = (16 << 10, 64 << 10);
+            config.open_bytes_max = 128 << 10;
             settings.working_memory = 8 * MIB as u64;
         });
         let fields = json!({
-            "placement": {"tags": ["n0"]}, "allow_direct": true, "allow_rollup_hdrs": true, "allow_msg_ttl": true,
+            "allow_direct": true, "allow_rollup_hdrs": true, "allow_msg_ttl": true,
             "allow_msg_schedules": true, "max_consumers": 10_000, "duplicate_window": SECOND,
         });
-        let config = bed.create_stream("S", 1, fields);
-        let (scale, began, snapshot) = ((dimension, factor), bed.now(), Default::default());
-        let mut setup =
-            Self { bed, scale, config, began, snapshot, middle: Default::default(), acks: Vec::new() };
-        let size = |own, small, otherwise| if dimension == own { small * factor } else { otherwise };
+        let mut setup = Self::new(bed, case, factor);
+        setup.config = setup.create_stream("S", fields);
+        setup.began = setup.bed.now();
+        let size = |own, small, otherwise| if case.grows_any(&[own]) { small * factor } else { otherwise };
         setup.publish("S.device.first", &[]);
         setup.set_ack_wait(NEVER);
         setup.fetch("busy", 1);
         setup.bed.run_for(HEAD_START);
-        let messages =
-            size(Dimension::Messages, 4000, if dimension == Dimension::Subjects { 20_000 } else { 4000 });
+        let has_many_subjects = case.grows_any(&[Dimension::Subjects]);
+        let messages = size(Dimension::Messages, 4000, if has_many_subjects { 20_000 } else { 4000 });
         setup.fill(messages, size(Dimension::Subjects, 2000, 200));
         setup.publish_all((0..size(Dimension::Schedules, 300, 3)).map(|number| {
             let mut message = Message::new(format!("S.schedule.{number}"), "");
@@ -70,9 +98,40 @@ impl Setup {
         for number in 0..size(Dimension::Consumers, 150, 0) {
             setup.consumer(&format!("idle{number}"), json!({"filter_subject": format!("S.idle.{number}")}));
         }
-        setup.fetch("busy", size(Dimension::PendingAcks, 300, 10));
+        setup.add_readers_watchers_and_streams(messages);
+        // Buffers keep the size of the largest batch, so that is the same at both sizes.
+        (0..size(Dimension::PendingAcks, 30, 1)).for_each(|_| setup.fetch("busy", 10));
         setup.bed.run_for(60 * SECOND);
         setup
+    }
+
+    fn add_readers_watchers_and_streams(&mut self, messages: usize) {
+        let readers = self.size(Dimension::Readers, READERS, 0);
+        for number in 0..readers {
+            let start = 1 + number * messages / readers;
+            let config = json!({"filter_subject": "S.device.*", "deliver_policy": "by_start_sequence", "opt_start_seq": start});
+            self.consumer(&format!("reader{number}"), config);
+        }
+        for number in 0..self.size(Dimension::Watchers, 5, 0) {
+            let config = json!({"filter_subject": "S.device.*", "deliver_policy": "last_per_subject"});
+            self.consumer(&format!("watcher{number}"), config);
+        }
+        for name in (0..self.size(Dimension::Streams, 5, 0)).map(|number| format!("M{number}")) {
+            self.create_stream(&name, json!({}));
+            self.publish(&format!("{name}.data"), &[]);
+        }
+    }
+
+    /// Creates an R1 stream on the first server, and returns its configuration.
+    pub(super) fn create_stream(&mut self, name: &str, fields: Value) -> Value {
+        self.bed.create_stream(name, 1, self.stream_config(name, fields))
+    }
+
+    pub(super) fn stream_config(&self, name: &str, mut fields: Value) -> Value {
+        (fields["name"], fields["subjects"]) = (name.into(), json!([format!("{name}.>")]));
+        fields["storage"] = if self.case.is_in_memory { "memory" } else { "file" }.into();
+        fields["placement"] = json!({"tags": ["n0"]});
+        fields
     }
 
     fn fill(&mut self, messages: usize, subjects: usize) {
@@ -93,7 +152,7 @@ impl Setup {
 
     /// `small` times the factor if that dimension grows.
     pub(super) fn size(&self, dimension: Dimension, small: usize, otherwise: usize) -> usize {
-        if self.scale.0 == dimension { small * self.scale.1 } else { otherwise }
+        if self.case.grows_any(&[dimension]) { small * self.factor } else { otherwise }
     }
 
     /// The age that the first message and its delivery reach a second after the next [`PAUSE`].
@@ -110,7 +169,7 @@ impl Setup {
 
     /// Creates `Q`. Its oldest jobs are stuck, many finished ones follow, and then a backlog.
     pub(super) fn fill_queue(&mut self) {
-        self.bed.create_stream("Q", 1, json!({"retention": "workqueue", "placement": {"tags": ["n0"]}}));
+        self.create_stream("Q", json!({"retention": "workqueue"}));
         let config = json!({"durable_name": "worker", "ack_policy": "explicit", "max_ack_pending": -1, "ack_wait": NEVER});
         self.ask("CONSUMER.CREATE.Q.worker", json!({"stream_name": "Q", "config": config}));
         let (stuck, finished) =
@@ -126,7 +185,7 @@ impl Setup {
 
     /// Creates `K`. Every other key is overwritten, and `K.quiet` is its oldest one.
     pub(super) fn fill_bucket(&mut self) {
-        self.bed.create_stream("K", 1, Self::bucket(1));
+        self.create_stream("K", self.bucket(1));
         self.publish("K.quiet", &[]);
         let keys = self.size(Dimension::Subjects, 800, 10);
         let puts = (0..keys).chain((0..keys).step_by(2));
@@ -135,11 +194,12 @@ impl Setup {
     }
 
     /// The configuration of `K`.
-    pub(super) fn bucket(history: usize) -> Value {
-        json!({
-            "name": "K", "subjects": ["K.>"], "placement": {"tags": ["n0"]}, "max_msgs_per_subject": history, "discard": "new",
-            "allow_rollup_hdrs": true, "allow_msg_ttl": true, "subject_delete_marker_ttl": SECOND,
-        })
+    pub(super) fn bucket(&self, history: usize) -> Value {
+        let fields = json!({
+            "max_msgs_per_subject": history, "discard": "new", "allow_rollup_hdrs": true, "allow_msg_ttl": true,
+            "subject_delete_marker_ttl": SECOND,
+        });
+        self.stream_config("K", fields)
     }
 
     /// Appends these sequences to `I`.
@@ -169,6 +229,7 @@ impl Setup {
     fn publish_all(&mut self, messages: impl Iterator<Item = Message>) -> Value {
         let mut answer = Value::Null;
         for batch in Vec::from_iter(messages).chunks(PUBLISH_BATCH) {
+            self.keep_free_space();
             for ticket in
                 Vec::from_iter(batch.iter().map(|message| self.bed.send(0, ACCOUNT, message.clone())))
             {
@@ -177,6 +238,27 @@ impl Setup {
             }
         }
         answer["seq"].take()
+    }
+
+    /// Fills an empty stream faster, because only the last message of a batch gets an ack.
+    pub(super) fn load(&mut self, messages: impl Iterator<Item = Message>) {
+        let (mut messages, mut count) = (messages.peekable(), 0);
+        while let Some(message) = messages.next() {
+            count += 1;
+            if count % PUBLISH_BATCH == 0 || messages.peek().is_none() {
+                assert_eq!(self.publish_all([message].into_iter()), count);
+            } else {
+                self.bed.world().publish(0, ACCOUNT, message);
+            }
+        }
+    }
+
+    /// Resizes the first server's volume, as if other streams filled it up to their limit.
+    fn keep_free_space(&mut self) {
+        if self.case.grows_any(&[Dimension::FilledVolume]) {
+            let segment_bytes = self.bed.engine(0).config().wal.segment_bytes as usize;
+            self.bed.leave_free(0, FREE_SEGMENTS / self.factor * segment_bytes);
+        }
     }
 
     pub(super) fn publish(&mut self, subject: &str, headers: &[(&str, &str)]) {

@@ -34,6 +34,8 @@ pub enum Plant {
     JobsPanic,
     /// The host panics when a message is sent to this subject.
     SendPanics(&'static str),
+    /// The host keeps a buffer of 32 KiB for each message that it has sent.
+    BuffersKept,
     /// The host drops snapshot and repair frames.
     BulkLaneDropped,
     /// The host changes message subjects inside Raft appends, and corrects the checksum.

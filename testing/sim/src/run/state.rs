@@ -19,6 +19,9 @@ use crate::random::Random;
 use crate::rule::{Checked, ensure};
 use crate::workload::{Clients, Outgoing};
 
+/// The buffers and tables of an engine with 16 shards, and its work in progress.
+const UNCHARGED_MAX: u64 = 4 << 20;
+
 /// Far more than a run writes.
 const VOLUME_BYTES: u64 = 1 << 30;
 
@@ -167,6 +170,13 @@ impl Run {
             let has_messages = self.cluster.run_until(deadline)?;
             self.clients.clock = self.cluster.clock();
             self.check_reports()?;
+            for footprint in self.cluster.take_footprints()? {
+                ensure!(
+                    footprint.uncharged() <= UNCHARGED_MAX,
+                    Uncharged,
+                    "a process has ended with {footprint}"
+                );
+            }
             self.check_restore_points(false)?;
             self.permit_losses();
             while let Ok(image) = self.samples.1.try_recv() {

@@ -1,38 +1,68 @@
-//! An operation costs what it changes or returns, not what is stored.
+//! An operation costs what it changes or returns, not what is stored. Memory that grows is charged or evictable.
 
-use sim::cost::Dimension;
+use sim::cost::{Case, Comparison};
 
-fn assert_work_at_most_doubles(dimension: Dimension) {
-    let failed = dimension.compare().into_iter().filter(|comparison| !comparison.passes());
-    let lines = Vec::from_iter(failed.map(|comparison| comparison.to_string()));
-    assert!(
-        lines.is_empty(),
-        "repeat with `cargo run -p sim -- --costs {dimension:?}`:\n{}",
-        lines.join("\n")
-    );
+fn assert_pass(cases: impl Iterator<Item = Case>, compare: fn(Case) -> Vec<Comparison>) {
+    let mut lines = Vec::new();
+    for case in cases {
+        let comparisons = compare(case);
+        assert!(!comparisons.is_empty(), "{case} has no rows");
+        lines.extend(comparisons.iter().filter(|own| !own.passes()).map(|own| format!("{case}: {own}")));
+    }
+    assert!(lines.is_empty(), "repeat with `cargo run --bin sim -- --costs CASE`:\n{}", lines.join("\n"));
+}
+
+fn named(name: &str) -> impl Iterator<Item = Case> {
+    std::iter::once(Case::named(name).unwrap_or_else(|| panic!("there is no case {name}")))
 }
 
 #[test]
 fn ten_times_the_messages() {
-    assert_work_at_most_doubles(Dimension::Messages);
+    assert_pass(named("Messages"), Case::compare);
 }
 
 #[test]
 fn ten_times_the_subjects() {
-    assert_work_at_most_doubles(Dimension::Subjects);
+    assert_pass(named("Subjects"), Case::compare);
 }
 
 #[test]
 fn ten_times_the_consumers() {
-    assert_work_at_most_doubles(Dimension::Consumers);
+    assert_pass(named("Consumers"), Case::compare);
 }
 
 #[test]
 fn ten_times_the_pending_acks() {
-    assert_work_at_most_doubles(Dimension::PendingAcks);
+    assert_pass(named("PendingAcks"), Case::compare);
 }
 
 #[test]
 fn ten_times_the_schedules() {
-    assert_work_at_most_doubles(Dimension::Schedules);
+    assert_pass(named("Schedules"), Case::compare);
+}
+
+#[test]
+fn ten_times_the_readers_of_ten_times_the_subjects() {
+    assert_pass(named("Subjects+Readers"), Case::compare_loads);
+}
+
+#[test]
+fn ten_times_the_watchers_of_ten_times_the_keys() {
+    assert_pass(named("Subjects+Watchers"), Case::compare_loads);
+}
+
+#[test]
+fn ten_times_the_streams_with_ten_times_the_messages() {
+    assert_pass(named("Messages+Streams"), Case::compare_loads);
+}
+
+#[test]
+fn ten_times_the_subjects_on_a_filled_volume() {
+    assert_pass(named("Subjects+FilledVolume"), Case::compare_loads);
+}
+
+#[test]
+#[ignore = "long"]
+fn long_ten_times_each_pair() {
+    assert_pass(Case::pairs(), Case::compare);
 }

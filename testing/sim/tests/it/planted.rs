@@ -67,6 +67,11 @@ fn unreported_damage_is_noticed() {
 }
 
 #[test]
+fn uncharged_memory_is_noticed() {
+    assert_found(1, Plant::BuffersKept, Rule::Uncharged);
+}
+
+#[test]
 fn leaked_wal_segments_are_noticed() {
     assert_found(1, Plant::SegmentsLeaked, Rule::LogGrows);
 }
