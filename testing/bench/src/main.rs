@@ -156,6 +156,9 @@ fn prepare(options: &Options) -> Result<()> {
     if options.cases.iter().any(|(_, case)| case.holds_connections()) {
         raise_descriptors(options.settings.connections as u64 + DESCRIPTORS_SPARE)?;
     }
+    if options.cases.iter().any(|(_, case)| matches!(case, Case::Shape(_))) {
+        raise_descriptors(2 * options.settings.shapes.watchers + DESCRIPTORS_SPARE)?;
+    }
     Ok(())
 }
 

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -141,6 +142,44 @@ fn parse_ticks(stat: &str) -> Option<u64> {
 /// A field of `/proc/<pid>/stat`, numbered as in proc(5). Field 2, the command, may contain spaces and brackets.
 fn stat_field(stat: &str, number: usize) -> Option<u64> {
     stat.rsplit_once(')')?.1.split_ascii_whitespace().nth(number - 3)?.parse().ok()
+}
+
+/// A thread of a server.
+pub(crate) struct ThreadTime {
+    pub(crate) name: String,
+    /// Its CPU time at the last reading. The kernel updates that whenever the thread stops running, and at each tick.
+    pub(crate) time: Duration,
+    directory: PathBuf,
+}
+
+impl ThreadTime {
+    /// Returns the CPU time since the last reading. A thread that has ended takes none.
+    pub(crate) fn advance(&mut self) -> Duration {
+        let now = scheduled_time(&self.directory).unwrap_or(self.time);
+        now.saturating_sub(std::mem::replace(&mut self.time, now))
+    }
+}
+
+fn scheduled_time(thread: &Path) -> Option<Duration> {
+    let text = fs::read_to_string(thread.join("schedstat")).ok()?;
+    text.split(' ').next()?.parse().ok().map(Duration::from_nanos)
+}
+
+/// The present threads. Their times are more precise than [`cpu_time`].
+pub(crate) fn thread_times(processes: Processes) -> Result<Vec<ThreadTime>> {
+    let mut threads = Vec::new();
+    for id in processes.ids() {
+        for entry in fs::read_dir(format!("/proc/{id}/task"))? {
+            let directory = entry?.path();
+            let found = fs::read_to_string(directory.join("comm")).ok().zip(scheduled_time(&directory));
+            threads.extend(found.map(|(name, time)| ThreadTime { name, time, directory }));
+        }
+    }
+    anyhow::ensure!(
+        threads.iter().any(|own| !own.time.is_zero()),
+        "/proc has no schedstat for the server's threads"
+    );
+    Ok(threads)
 }
 
 /// Minor page faults so far.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::cases::{Case, Settings, Sizes, defaults, find};
+use crate::cases::{Case, Settings, ShapeSizes, Sizes, defaults, find};
 use crate::server::is_mosquitto;
 use crate::volume::Backing;
 
@@ -70,7 +70,15 @@ Options of the readings group:
   --row-seconds N     time after which a row is reported as timed out (default 60)
   --unconfined        no cgroups and volumes of its own, which need root
 
-Groups and their cases (default: all but mqtt5, disk, steady, scale and readings; run leaves out cases that start or stop servers):
+Options of the shapes group, besides --messages, --entities, --row-seconds and --unconfined:
+  --readers N             filtered consumers at different places (default 1000)
+  --watchers N            watchers that start (default 1000)
+  --watched-keys N        keys of their bucket (default 2000000)
+  --filled-streams N      streams with data (default 5000)
+  --streams-mib N         size of those together (default 10240)
+  --filled-volume-mib N   volume that is filled; its bucket has 1000 keys for each MiB (default 1024)
+
+Groups and their cases (default: all but mqtt5, disk, steady, scale, readings and shapes; run leaves out cases that start or stop servers):
   core       publish-16 publish-128 publish-1024 deliver-16 deliver-128 deliver-1024 deliver-16k deliver-256k
              lagging-1k lagging-16k lagging-256k cli-1k cli-16k cli-256k fan-out-5 fan-out-100 queue-8
              request connections subscriptions
@@ -94,6 +102,8 @@ Groups and their cases (default: all but mqtt5, disk, steady, scale and readings
              steady-queue steady-workers steady-latency steady-leader-killed
   scale      scale-connections scale-subjects scale-replay
   readings   readings-r1 readings-failover
+  shapes     shapes-readers shapes-watchers-1 shapes-watchers-5 shapes-streams shapes-volume shapes-holds
+             shapes-holds-memory
   (no group) mqtt-fleet
 
 Stores are created in TMPDIR: point it at the disk you want to measure. The cli cases run `nats` from PATH,
@@ -165,6 +175,14 @@ const DEFAULTS: Settings = Settings {
         scale_subjects: 10_000_000,
         replay_mebibytes: 20 * 1024,
         replay_memory_mebibytes: 512,
+    },
+    shapes: ShapeSizes {
+        readers: 1000,
+        watchers: 1000,
+        watched_keys: 2_000_000,
+        streams: 5000,
+        streams_mebibytes: 10 * 1024,
+        volume_mebibytes: 1024,
     },
 };
 
@@ -285,6 +303,12 @@ fn size_option<'a>(settings: &'a mut Settings, name: &str) -> Option<&'a mut u64
         "--scale-connections" => &mut sizes.scale_connections,
         "--scale-subjects" => &mut sizes.scale_subjects,
         "--replay-mib" => &mut sizes.replay_mebibytes,
+        "--readers" => &mut settings.shapes.readers,
+        "--watchers" => &mut settings.shapes.watchers,
+        "--watched-keys" => &mut settings.shapes.watched_keys,
+        "--filled-streams" => &mut settings.shapes.streams,
+        "--streams-mib" => &mut settings.shapes.streams_mebibytes,
+        "--filled-volume-mib" => &mut settings.shapes.volume_mebibytes,
         _ => return None,
     })
 }
@@ -345,7 +369,7 @@ mod tests {
         assert_eq!(
             read("compare --ours a --reference b").unwrap().cases.len(),
             all().count()
-                - ["disk", "steady", "scale", "readings", "mqtt5", "mqtt-fleet"]
+                - ["disk", "steady", "scale", "readings", "shapes", "mqtt5", "mqtt-fleet"]
                     .map(|name| find(name).unwrap().len())
                     .iter()
                     .sum::<usize>()

@@ -3,20 +3,24 @@
 use anyhow::Result;
 
 use crate::cgroup::Cgroup;
-use crate::volume::{Backing, Volume};
+use crate::volume::{Backing, Order, Volume};
 
 /// The operator's default.
-const MEMORY_BYTES: u64 = 1 << 30;
+pub(crate) const MEMORY_BYTES: u64 = 1 << 30;
 
 /// A cgroup and a volume. Dropping it removes both, so its server must end first.
 pub(crate) struct Pod {
     pub(crate) cgroup: Cgroup,
-    pub(crate) volume: Volume,
+    /// Without one, the store is where those of other cases are.
+    pub(crate) volume: Option<Volume>,
 }
 
 impl Pod {
-    pub(crate) fn create(volume_mebibytes: u64) -> Result<Self> {
+    /// The limits of the volume's speed are lifted at first.
+    pub(crate) fn create(volume_mebibytes: Option<u64>) -> Result<Self> {
         let cgroup = Cgroup::create(MEMORY_BYTES)?;
-        Ok(Self { cgroup, volume: Volume::create(volume_mebibytes, Backing::File)? })
+        let mut volume = volume_mebibytes.map(|size| Volume::create(size, Backing::File)).transpose()?;
+        volume.iter_mut().try_for_each(|volume| volume.order(Order::Lift))?;
+        Ok(Self { cgroup, volume })
     }
 }

@@ -17,7 +17,7 @@ use crate::cgroup::Cgroup;
 use crate::client::{Client, PATIENCE, STORE_PATIENCE};
 use crate::measure::Target;
 use crate::mqtt::Version;
-use crate::pod::Pod;
+use crate::pod::{MEMORY_BYTES, Pod};
 use crate::ports::free_addresses;
 use crate::store::evict;
 use crate::volume::Order;
@@ -26,6 +26,9 @@ use crate::volume::Order;
 const POLL: Duration = Duration::from_millis(2);
 /// The end of the log that an error shows.
 const LOG_TAIL_BYTES: usize = 2000;
+
+/// The share of a volume that the operator gives to `max_file_store`.
+pub(crate) const FILE_STORE_PERCENT: u64 = 85;
 
 /// The storage of all JetStream servers of this run.
 pub(crate) static STORAGE: OnceLock<Storage> = OnceLock::new();
@@ -75,6 +78,23 @@ pub(crate) enum Setup {
     Synced,
     /// Like `JetStream`, with an encrypted store.
     Encrypted,
+    /// Like `JetStream`, with the limits that the operator sets for its default pod, and for a volume of this size.
+    Operator { volume_mebibytes: Option<u64> },
+}
+
+impl Setup {
+    /// Its own lines in the `jetstream` block.
+    fn options(self) -> String {
+        match self {
+            Self::Plain | Self::JetStream | Self::Synced => String::new(),
+            Self::Encrypted => "key: bench".to_owned(),
+            Self::Operator { volume_mebibytes } => {
+                let files = volume_mebibytes.map(|size| (size << 20) / 100 * FILE_STORE_PERCENT);
+                let files = files.map(|bytes| format!(", max_file_store: {bytes}")).unwrap_or_default();
+                format!("max_memory_store: {}{files}", MEMORY_BYTES / 4)
+            }
+        }
+    }
 }
 
 /// How a process is ended.
@@ -140,16 +160,16 @@ impl Server {
     ) -> Result<Self> {
         let storage = STORAGE.get_or_init(Storage::default);
         let volume = storage.volumes.iter().min_by_key(|path| fs::read_dir(path).map_or(0, Iterator::count));
-        let parent =
-            pod.as_ref().map(|pod| &pod.volume.path).or(volume).cloned().unwrap_or_else(std::env::temp_dir);
+        let own = pod.as_ref().and_then(|pod| pod.volume.as_ref()).map(|volume| &volume.path);
+        let parent = own.or(volume).cloned().unwrap_or_else(std::env::temp_dir);
         let directory = tempfile::Builder::new().prefix("bench-").tempdir_in(parent)?;
         let mut config = format!("host: \"{}\"\nport: {}\n{extra}", address.ip(), address.port());
         if setup != Setup::Plain {
             let store = directory.path().join("store");
             let sync =
                 if setup == Setup::Synced || storage.always_syncs { "sync_interval: always" } else { "" };
-            let key = if setup == Setup::Encrypted { "key: bench" } else { "" };
-            config.push_str(&format!("jetstream {{\n  store_dir: {store:?}\n  {sync}\n  {key}\n}}\n"));
+            let options = setup.options();
+            config.push_str(&format!("jetstream {{\n  store_dir: {store:?}\n  {sync}\n  {options}\n}}\n"));
         }
         Self::launch(launcher, pod, directory, address, &config)
     }
@@ -203,7 +223,7 @@ impl Server {
 
     /// Passes an order to the volume of the server's pod, if it has one.
     pub(crate) fn order_volume(&mut self, order: Order) -> Result<()> {
-        self.pod.as_mut().map_or(Ok(()), |pod| pod.volume.order(order))
+        self.pod.iter_mut().flat_map(|pod| &mut pod.volume).try_for_each(|volume| volume.order(order))
     }
 
     /// Fails if the process has ended.

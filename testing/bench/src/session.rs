@@ -10,8 +10,9 @@ use serde_json::Value;
 use crate::client::{Client, STORE_PATIENCE};
 use crate::frames::publish;
 
-/// Room for one read, and the most a single message may have.
+/// Room for one read. It grows for a larger message, such as a page of subjects.
 const READ_BYTES: usize = 512 * 1024;
+const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// Words of a control line: `HMSG subject sid reply headers total`.
 const WORDS_MAX: usize = 6;
 
@@ -48,7 +49,7 @@ pub(crate) struct Session {
     stream: TcpStream,
     timeout: Duration,
     inbox: String,
-    buffer: Box<[u8]>,
+    buffer: Vec<u8>,
     start: usize,
     end: usize,
     pongs: u64,
@@ -69,7 +70,7 @@ impl Session {
         client.round_trip()?;
         stream.set_read_timeout(Some(STORE_PATIENCE))?;
         stream.set_write_timeout(Some(STORE_PATIENCE))?;
-        let buffer = vec![0; READ_BYTES].into_boxed_slice();
+        let buffer = vec![0; READ_BYTES];
         Ok(Self {
             stream: client.into_stream(),
             timeout: STORE_PATIENCE,
@@ -212,7 +213,10 @@ impl Session {
         self.buffer.copy_within(self.start..self.end, 0);
         self.end -= self.start;
         self.start = 0;
-        ensure!(self.end < self.buffer.len(), "a message has more than {READ_BYTES} bytes");
+        if self.end == self.buffer.len() {
+            ensure!(self.end < MESSAGE_BYTES_MAX, "a message has more than {MESSAGE_BYTES_MAX} bytes");
+            self.buffer.resize(2 * self.end, 0);
+        }
         match self.stream.read(&mut self.buffer[self.end..]) {
             Ok(0) => bail!("connection closed by the server"),
             Ok(read) => self.end += read,

@@ -405,6 +405,46 @@ fn long_compare_measures_readings_in_pods() {
     assert_measured(&results, "readings-failover", &["failover", "failover: elections"]);
 }
 
+const SHAPE_SIZES: &str = "--messages 6000 --entities 500 --readers 4 --watchers 3 --watched-keys 500 --filled-streams 3 \
+    --streams-mib 2 --filled-volume-mib 32";
+
+fn assert_shapes_measured(results: &[Value]) {
+    assert_measured(
+        results,
+        "shapes-readers",
+        &["filter for all", "dense filter", "sparse filter: times one reader"],
+    );
+    for case in ["shapes-watchers-1", "shapes-watchers-5"] {
+        assert_measured(results, case, &["longest put"]);
+        assert_eq!(figure(results, case, "longest put: served"), 3.0);
+    }
+    assert_measured(results, "shapes-streams", &["idle", "start, clean: percent of the messages"]);
+    assert_measured(results, "shapes-volume", &["fill", "put: CPU each"]);
+    for case in ["shapes-holds", "shapes-holds-memory"] {
+        assert_measured(results, case, &["subjects page", "lower history: longest wait"]);
+    }
+    assert!(
+        results.iter().all(|row| row["ours"].is_number() && row["reference"].is_number()),
+        "{results:#?}"
+    );
+}
+
+#[test]
+fn compare_measures_shapes() {
+    assert_shapes_measured(&compare_with(program(), "shapes", &format!("{SHAPE_SIZES} --unconfined")));
+}
+
+/// Needs root.
+#[test]
+#[ignore = "long"]
+fn long_compare_measures_shapes_in_pods() {
+    assert_shapes_measured(&compare_with(
+        program(),
+        "shapes",
+        &format!("{SHAPE_SIZES} --filled-volume-mib 512"),
+    ));
+}
+
 fn install_script(path: &Path, script: &str) {
     // A file that this process has written could still be open in another test's child, and then cannot be run.
     let mut install = Command::new("sh");

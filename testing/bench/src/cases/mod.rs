@@ -12,6 +12,7 @@ mod probe;
 mod publish;
 mod readings;
 mod request;
+mod shapes;
 mod subscriptions;
 mod table;
 mod transports;
@@ -27,6 +28,8 @@ use self::jetstream::{JetStream, Replicated, Steady, Storage};
 use self::mqtt::Mqtt;
 use self::operator_mode::OperatorMode;
 use self::readings::Readings;
+use self::shapes::Shape;
+pub(crate) use self::shapes::ShapeSizes;
 use self::transports::Transport;
 pub(crate) use self::workloads::Sizes;
 use self::workloads::Workload;
@@ -68,12 +71,14 @@ pub(crate) struct Settings {
     pub(crate) catch_up_mebibytes: u64,
     /// Size of the stream of the `readings` group.
     pub(crate) readings_mebibytes: u64,
-    /// Time after which a row of that group is given up.
+    /// Time after which a row of that group, or a request of the `shapes` group, is given up.
     pub(crate) row_seconds: u64,
-    /// Whether each server of that group gets a cgroup and a cloud volume.
+    /// Whether the servers of both groups get cgroups and cloud volumes.
     pub(crate) is_confined: bool,
     /// Sizes of the `workloads` and `scale` groups.
     pub(crate) sizes: Sizes,
+    /// Sizes of the `shapes` group.
+    pub(crate) shapes: ShapeSizes,
 }
 
 impl Settings {
@@ -116,6 +121,8 @@ pub(crate) enum Case {
     Workload(Workload),
     /// A stream that is much larger than the server's memory.
     Readings(Readings),
+    /// A load that outgrows the default pod in two dimensions.
+    Shape(Shape),
 }
 
 /// A stream publish of a table row.
@@ -307,6 +314,17 @@ const READINGS: [(&str, Case); 2] = [
     ("readings-failover", Case::Readings(Readings::Failover)),
 ];
 
+/// Cases in the default pod, which run only when named for the same reasons.
+const SHAPES: [(&str, Case); 7] = [
+    ("shapes-readers", Case::Shape(Shape::Readers)),
+    ("shapes-watchers-1", Case::Shape(Shape::Watchers { history: 1 })),
+    ("shapes-watchers-5", Case::Shape(Shape::Watchers { history: 5 })),
+    ("shapes-streams", Case::Shape(Shape::Streams)),
+    ("shapes-volume", Case::Shape(Shape::Volume)),
+    ("shapes-holds", Case::Shape(Shape::Holds { storage: "file" })),
+    ("shapes-holds-memory", Case::Shape(Shape::Holds { storage: "memory" })),
+];
+
 /// MQTT 5 cases. nats-server cannot run them, so they run only when named.
 const MQTT_5: [(&str, Case); 3] = [
     ("mqtt5-qos0", Case::Mqtt(Mqtt::Qos0, Version::V5)),
@@ -321,7 +339,7 @@ pub(crate) fn defaults() -> impl Iterator<Item = (&'static str, Case)> {
 
 /// All cases.
 pub(crate) fn all() -> impl Iterator<Item = (&'static str, Case)> {
-    let named_only = MQTT_5.into_iter().chain(DISK).chain(STEADY).chain(SCALE).chain(READINGS);
+    let named_only = MQTT_5.into_iter().chain(DISK).chain(STEADY).chain(SCALE).chain(READINGS).chain(SHAPES);
     defaults().chain(named_only).chain([("mqtt-fleet", Case::Fleet)])
 }
 
@@ -342,13 +360,14 @@ pub(crate) fn find(name: &str) -> Result<Vec<(&'static str, Case)>> {
         "steady" => return Ok(STEADY.to_vec()),
         "scale" => return Ok(SCALE.to_vec()),
         "readings" => return Ok(READINGS.to_vec()),
+        "shapes" => return Ok(SHAPES.to_vec()),
         _ => {}
     }
     let names = || all().map(|(name, _)| name).collect::<Vec<_>>().join(", ");
     let found = all().find(|(known, _)| *known == name);
     Ok(vec![found.with_context(|| {
         format!(
-            "unknown case {name}; known: core, access, edge, jetstream, cluster, workloads, mqtt5, disk, steady, scale, readings, {}",
+            "unknown case {name}; known: core, access, edge, jetstream, cluster, workloads, mqtt5, disk, steady, scale, readings, shapes, {}",
             names()
         )
     })?])
@@ -358,7 +377,7 @@ impl Case {
     /// Whether the case starts or stops servers, and so cannot use one that is already running.
     pub(crate) fn controls_servers(self) -> bool {
         matches!(self, Self::Replicated(_) | Self::Transport(_) | Self::Mqtt(..) | Self::OperatorMode(_))
-            || matches!(self, Self::Workload(_) | Self::Readings(_) | Self::Fleet)
+            || matches!(self, Self::Workload(_) | Self::Readings(_) | Self::Shape(_) | Self::Fleet)
             || matches!(self, Self::JetStream(case) if case.restarts())
     }
 
@@ -391,6 +410,7 @@ impl Case {
             Self::OperatorMode(case) => return case.run(Launcher { program, pinning }, settings),
             Self::Workload(case) => return case.run(Launcher { program, pinning }, settings),
             Self::Readings(case) => return case.run(Launcher { program, pinning }, settings),
+            Self::Shape(case) => return case.run(Launcher { program, pinning }, settings),
             Self::JetStream(case) => case.setup(),
             _ => Setup::Plain,
         };
@@ -416,6 +436,7 @@ impl Case {
             | Self::Fleet
             | Self::OperatorMode(_)
             | Self::Readings(_)
+            | Self::Shape(_)
             | Self::Workload(_) => {
                 anyhow::bail!("the case starts its own servers: use bench compare")
             }

@@ -1,4 +1,4 @@
-//! The ack latency of other streams during an operation.
+//! The ack latency of other publishes during an operation.
 //!
 //! Messages go out at a steady pace, and their latency counts from the time at which they were due.
 
@@ -37,8 +37,30 @@ pub(super) fn beside<T>(
     row: &mut Row,
     work: impl FnOnce(&mut Row) -> Result<T>,
 ) -> Result<T> {
-    let (mut sender, mut receiver) = (Client::connect(address)?, Session::connect(address)?);
-    receiver.set_timeout(READ_SLICE)?;
+    let subject = |number| format!("{}.x", STREAMS[number as usize % STREAMS.len()]);
+    let (result, latencies) = latencies(address, &subject, || work(row));
+    let p99 = latencies.map(|all| worst_p99(&all));
+    if let Ok(p99) = p99 {
+        row.add("other ack p99", Unit::Nanoseconds, p99 as f64);
+    }
+    let value = result?;
+    p99.context("publishing to other streams").map(|_| value)
+}
+
+/// Runs `work` beside publishes to the subjects for the numbers from zero on. Also returns the latency of each.
+pub(super) fn latencies<T>(
+    address: SocketAddr,
+    subject: &(dyn Fn(u32) -> String + Sync),
+    work: impl FnOnce() -> T,
+) -> (T, Result<Vec<Duration>>) {
+    let connected = Client::connect(address).and_then(|sender| {
+        let mut receiver = Session::connect(address)?;
+        receiver.set_timeout(READ_SLICE).map(|()| (sender, receiver))
+    });
+    let (mut sender, mut receiver) = match connected {
+        Ok(both) => both,
+        Err(error) => return (work(), Err(error)),
+    };
     let inbox = receiver.inbox().to_owned();
     let probe = Probe {
         started: Instant::now(),
@@ -47,21 +69,16 @@ pub(super) fn beside<T>(
         is_all_sent: AtomicBool::new(false),
     };
     let (result, sent, received) = thread::scope(|scope| {
-        let sending = scope.spawn(|| probe.send(&mut sender, &inbox));
+        let sending = scope.spawn(|| probe.send(&mut sender, &inbox, subject));
         let receiving = scope.spawn(|| probe.receive(&mut receiver));
-        let result = work(row);
+        let result = work();
         probe.is_work_done.store(true, SeqCst);
         let sent = sending.join();
         probe.is_all_sent.store(true, SeqCst);
         (result, sent, receiving.join())
     });
-    let latencies = sent.ok().zip(received.ok()).context("the probe panicked");
-    let p99 = latencies.and_then(|(sent, received)| sent.and(received)).map(|all| worst_p99(&all));
-    if let Ok(p99) = p99 {
-        row.add("other ack p99", Unit::Nanoseconds, p99 as f64);
-    }
-    let value = result?;
-    p99.context("publishing to other streams").map(|_| value)
+    let both = sent.ok().zip(received.ok()).context("the probe panicked");
+    (result, both.and_then(|(sent, received)| sent.and(received)))
 }
 
 impl Probe {
@@ -69,15 +86,15 @@ impl Probe {
         self.started + INTERVAL * number
     }
 
-    fn send(&self, client: &mut Client, inbox: &str) -> Result<()> {
+    fn send(&self, client: &mut Client, inbox: &str, subject: &dyn Fn(u32) -> String) -> Result<()> {
         let payload = payload(128);
-        for (number, stream) in (0..).zip(STREAMS.iter().cycle()) {
+        for number in 0..u32::MAX {
             if number as usize >= STREAMS.len() && self.is_work_done.load(SeqCst) {
                 break;
             }
             thread::sleep(self.due(number).saturating_duration_since(Instant::now()));
             self.sent.store(number + 1, SeqCst);
-            client.send(&publish(&format!("{stream}.x"), Some(&format!("{inbox}.{number}")), &payload))?;
+            client.send(&publish(&subject(number), Some(&format!("{inbox}.{number}")), &payload))?;
         }
         Ok(())
     }

@@ -20,7 +20,6 @@ use crate::pod::Pod;
 use crate::server::{Launcher, Server};
 use crate::session::Session;
 use crate::store::evict;
-use crate::volume::Order;
 
 /// Space besides that for the readings: enough for the servers to choose the block and WAL sizes of a large volume.
 const VOLUME_SPARE_MEBIBYTES: u64 = 3 * 1024;
@@ -55,10 +54,8 @@ fn pod(settings: &Settings, bytes: u64) -> Result<Option<Pod>> {
         return Ok(None);
     }
     // By default, streams may use three quarters of a volume.
-    let pod = Pod::create((bytes >> 20) * 3 / 2 + VOLUME_SPARE_MEBIBYTES);
-    let mut pod = pod.context("--unconfined runs this case without a cgroup and a volume")?;
-    pod.volume.order(Order::Lift)?;
-    Ok(Some(pod))
+    let pod = Pod::create(Some((bytes >> 20) * 3 / 2 + VOLUME_SPARE_MEBIBYTES));
+    pod.map(Some).context("--unconfined runs this case without a cgroup and a volume")
 }
 
 fn row_time_max(settings: &Settings) -> Duration {
@@ -66,7 +63,7 @@ fn row_time_max(settings: &Settings) -> Duration {
 }
 
 /// A session that waits as long as a row may take.
-fn connect(server: &Server, settings: &Settings) -> Result<Session> {
+pub(super) fn connect(server: &Server, settings: &Settings) -> Result<Session> {
     let mut session = Session::connect(server.target().address)?;
     session.set_timeout(row_time_max(settings))?;
     Ok(session)
@@ -85,12 +82,12 @@ fn create_stream(session: &mut Session, name: &str, replicas: usize) -> Result<(
     session.request(&format!("$JS.API.STREAM.CREATE.{name}"), &config.to_string()).map(drop)
 }
 
-fn stream_state(session: &mut Session, name: &str) -> Result<Value> {
+pub(super) fn stream_state(session: &mut Session, name: &str) -> Result<Value> {
     Ok(session.request(&format!("$JS.API.STREAM.INFO.{name}"), "")?["state"].take())
 }
 
 /// Waits until the servers have finished their background work, or for `patience`. Returns the time that took.
-fn settle(servers: &[Server], settings: &Settings, patience: Duration) -> Result<Duration> {
+pub(super) fn settle(servers: &[Server], settings: &Settings, patience: Duration) -> Result<Duration> {
     let (started, window, processes) = (Instant::now(), settings.duration / 6, processes(servers));
     let used = || -> Result<_> {
         Ok((cpu_time(processes)?.as_secs_f64(), disk_read_bytes(processes)? + written_bytes(processes)?))
