@@ -13,7 +13,7 @@ use tokio::time::interval;
 
 use crate::mqtt::client::{self as mqtt, Connect, QOS_1};
 
-const DAY: u64 = 86_400_000_000_000;
+pub(super) const DAY: u64 = 86_400_000_000_000;
 /// The shortest time between two rounds of a load.
 const ROUND: Duration = Duration::from_millis(20);
 
@@ -60,6 +60,10 @@ pub(super) struct Tenant {
 }
 
 impl Tenant {
+    pub(super) fn new(user: &'static str, server: &testkit::Server) -> Self {
+        Self { user, client: server.client_addr(), mqtt: server.mqtt_addr() }
+    }
+
     pub(super) async fn connect(self) -> io::Result<Wire> {
         Wire::login(self.client, Some((self.user, self.user))).await
     }
@@ -85,23 +89,28 @@ pub(super) async fn consumer(wire: &mut Wire, stream: &str, name: &str, mut conf
     api(wire, &format!("CONSUMER.CREATE.{stream}.{name}"), &request).await.map(drop)
 }
 
-fn unique() -> String {
+pub(super) fn unique() -> String {
     format!("{:x}", rand::random::<u64>())
 }
 
-/// Publishes messages of subject, headers and payload, and then waits for all answers.
-async fn round(wire: &mut Wire, messages: impl Iterator<Item = [String; 3]>) -> io::Result<()> {
-    let mut count = 0;
+/// Publishes messages of subject, headers and payload, and then waits for all answers. Returns the first refusal.
+pub(super) async fn round(
+    wire: &mut Wire,
+    messages: impl Iterator<Item = [String; 3]>,
+) -> io::Result<Option<String>> {
+    let (mut count, mut refusal) = (0, None);
     for [subject, headers, payload] in messages {
         let headers = if headers.is_empty() { headers } else { format!("NATS/1.0\r\n{headers}\r\n\r\n") };
         wire.publish(&subject, "ack", &headers, &payload).await?;
         count += 1;
     }
     for _ in 0..count {
-        let is_refused = wire.response().await?.payload.contains("error");
+        let answer = wire.response().await?.payload;
+        let is_refused = answer.contains("error");
         ANSWERS[usize::from(is_refused)].fetch_add(1, Relaxed);
+        refusal = refusal.or_else(|| is_refused.then_some(answer));
     }
-    Ok(())
+    Ok(refusal)
 }
 
 async fn pour(mut wire: Wire, window: usize, message: impl Fn() -> [String; 3]) -> io::Result<()> {

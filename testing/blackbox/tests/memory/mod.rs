@@ -4,6 +4,8 @@
 mod cgroup;
 mod loads;
 mod overload;
+mod shapes;
+mod soak;
 
 use serde_json::{Value, json};
 use testkit::jetstream::JetStream;

@@ -90,13 +90,17 @@ async fn repeat<F: Future>(tenants: Vec<Tenant>, task: impl Fn(Tenant) -> F) {
     }
 }
 
-async fn start(cgroups: &[Cgroup], scripts: &std::path::Path, s3: &S3) -> JetStreamCluster {
-    let config = format!(
+fn config(s3: &S3) -> String {
+    format!(
         "jetstream {{ store_dir: \"%DIR%/js\"\n backup {{ url: \"s3://{BUCKET}/nats\", endpoint: \"{}\", interval: 10s\n \
          access_key_id: \"{ACCESS_KEY_ID}\", secret_access_key: \"{SECRET_ACCESS_KEY}\" }} }}\n\
          mqtt {{ listen: \"127.0.0.1:%MQTT_PORT%\" }}\n{ACCOUNTS}",
         s3.endpoint()
-    );
+    )
+}
+
+/// Starts a server in each cgroup, through a script in the directory `scripts`.
+pub(super) async fn start(cgroups: &[Cgroup], scripts: &std::path::Path, config: &str) -> JetStreamCluster {
     let mut cluster = JetStreamCluster::plan(cgroups.len()).await;
     for (at, cgroup) in cgroups.iter().enumerate() {
         // The harness finds the ports file by the program's name.
@@ -105,14 +109,14 @@ async fn start(cgroups: &[Cgroup], scripts: &std::path::Path, s3: &S3) -> JetStr
         let script = format!("#!/bin/sh\necho $$ > {members:?} && exec {:?} \"$@\"\n", testkit::broker());
         std::fs::write(&binary, script).unwrap();
         std::fs::set_permissions(&binary, PermissionsExt::from_mode(0o700)).unwrap();
-        cluster.add(&Target { binary, ..Target::myelin() }, &config).await;
+        cluster.add(&Target { binary, ..Target::myelin() }, config).await;
     }
     cluster.await_healthy().await;
     cluster
 }
 
 /// The memory that the kernel cannot reclaim.
-fn anonymous_memory(server: &testkit::Server) -> u64 {
+pub(super) fn anonymous_memory(server: &testkit::Server) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
     let mut words = status.split_whitespace().skip_while(|word| *word != "RssAnon:");
     words.nth(1).map_or(0, |kib| kib.parse::<u64>().unwrap() << 10)
@@ -124,15 +128,10 @@ async fn run(seed: u64, limit: u64) {
         Err(error) => return testkit::skip(&format!("cannot create cgroups: {error:#}")),
     };
     let (Some(s3), scripts) = (S3::start().await, tempfile::tempdir().unwrap()) else { return };
-    let mut cluster = start(&cgroups, scripts.path(), &s3).await;
+    let mut cluster = start(&cgroups, scripts.path(), &config(&s3)).await;
     let (mut random, mut tasks) = (StdRng::seed_from_u64(seed), JoinSet::new());
     let tenants = |user, random: &mut StdRng| {
-        let at = |server: &testkit::Server| Tenant {
-            user,
-            client: server.client_addr(),
-            mqtt: server.mqtt_addr(),
-        };
-        let mut tenants: Vec<Tenant> = cluster.servers().iter().map(at).collect();
+        let mut tenants = Vec::from_iter(cluster.servers().iter().map(|server| Tenant::new(user, server)));
         tenants.shuffle(random);
         tenants
     };
