@@ -40,13 +40,7 @@ impl Capture<'_> {
         let requested = self.checkpoints.requested_compaction.take();
         self.close_for_compaction(requested)?;
         self.blocks.shared.ensure_dir()?;
-        for (name, value) in &changes {
-            let old = match value {
-                Some(value) => self.checkpoints.items.insert(name.clone(), value.clone()),
-                None => self.checkpoints.items.remove(name),
-            };
-            self.checkpoints.journal.add_obsolete(old.map_or(0, |old| old.len()));
-        }
+        self.update_items(&changes);
         let base = self.checkpoints.needs_base || self.checkpoints.journal.needs_new_base();
         self.checkpoints.scrub.take_if(|_| base);
         // Compaction waits for repairs: it would stop at the same unreadable message every time.
@@ -121,6 +115,16 @@ impl Capture<'_> {
             }
         }
         Ok(trims)
+    }
+
+    fn update_items(&mut self, changes: &[(Box<str>, Option<Bytes>)]) {
+        for (name, value) in changes {
+            let old = match value {
+                Some(value) => self.checkpoints.items.insert(name.clone(), value.clone()),
+                None => self.checkpoints.items.remove(name),
+            };
+            self.checkpoints.journal.add_obsolete(old.map_or(0, |old| old.len()));
+        }
     }
 
     fn all_items(&self) -> Vec<(Box<str>, Option<Bytes>)> {
