@@ -185,6 +185,8 @@ pub struct Count {
     pub through: u64,
     /// The per-subject totals cannot answer this count, so later steps go straight to the messages.
     needs_scan: bool,
+    /// The filter has too many subjects to look them up in the subject index on disk, so later steps do not try that again.
+    has_many_subjects: bool,
     /// The id of its paused sum of those totals, and the subjects that it has examined.
     sum: Option<u64>,
     examined: usize,

@@ -111,6 +111,7 @@ impl Query<'_> {
         let range = count.through.saturating_add(1)..=last;
         let subjects_max = RUN_SUBJECTS_MAX.min(self.blocks.positions(&range).len() * RUN_SUBJECTS_PER_BLOCK);
         let mut selector = Selector::new(*self, Wanted::Matching(filter, subjects_max), range, usize::MAX);
+        selector.lookup.has_too_many |= count.has_many_subjects;
         let mut is_first = true;
         while let Some(at) = selector.next_block(End::First) {
             if !std::mem::take(&mut is_first) {
@@ -120,6 +121,7 @@ impl Query<'_> {
                 }
             }
             let (messages, through) = selector.count(at)?;
+            count.has_many_subjects = selector.lookup.has_too_many;
             (count.messages, count.through) = (count.messages + messages, through.min(last));
         }
         Ok(())

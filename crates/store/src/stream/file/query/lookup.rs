@@ -107,7 +107,7 @@ pub(super) struct Lookup<'a> {
     wanted: Wanted<'a>,
     /// The wanted subjects in byte order, once they are needed.
     names: Option<Vec<(Vec<u8>, SubjectId)>>,
-    has_too_many: bool,
+    pub has_too_many: bool,
     visits: Vec<Visit>,
 }
 

@@ -39,7 +39,7 @@ pub(super) struct Selector<'a> {
     /// The most that a plan, or the selection of one block, may cost.
     budget_max: usize,
     plan: Option<Arc<Plan>>,
-    lookup: Lookup<'a>,
+    pub lookup: Lookup<'a>,
 }
 
 /// The matches of a query in one block.
