@@ -71,6 +71,8 @@ impl Plan {
         if plan.len() > ENTRIES_MAX {
             return None;
         }
+        plan.points.shrink_to_fit();
+        plan.spans.shrink_to_fit();
         plan.points.sort_unstable();
         plan.spans.sort_unstable_by_key(|span| span.first);
         let mut reach = 0;
@@ -83,6 +85,10 @@ impl Plan {
 
     fn len(&self) -> usize {
         self.points.len() + self.spans.len()
+    }
+
+    fn bytes(&self) -> u64 {
+        (self.points.capacity() * size_of::<Point>() + self.spans.capacity() * size_of::<Span>()) as u64
     }
 
     /// The known sequences in a range, ascending. Some may have been removed.
@@ -184,6 +190,8 @@ pub(super) struct Planner {
     entries: VecDeque<Entry>,
     /// The messages that the last search took from a plan or a run, in order. A purge removes them next.
     pub searched: Vec<Point>,
+    /// The memory of the cached plans.
+    pub bytes: u64,
 }
 
 impl Planner {
@@ -217,6 +225,7 @@ impl Planner {
         }
         self.entries.truncate(FILTERS_MAX - 1);
         self.entries.push_front(entry);
+        self.bytes = self.entries.iter().filter_map(|entry| entry.plan.as_deref()).map(Plan::bytes).sum();
         plan
     }
 

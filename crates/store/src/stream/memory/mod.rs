@@ -134,6 +134,7 @@ impl StreamStore for MemoryStore {
         let subjects = index.len() as u64;
         let lists = subjects.min(messages.saturating_sub(subjects) / 2);
         let memory = index.estimated_memory()
+            + self.planner.borrow().bytes
             + messages * (MESSAGE_BYTES - MESSAGE_OVERHEAD)
             + lists * LIST_BYTES
             + self.ttls.len() as u64 * EXPIRY_BYTES;

@@ -181,7 +181,9 @@ impl StreamStore for FileStore {
         let names = self.messages.min(subjects * blocks);
         let name_bytes = 1 + self.subjects.literal_bytes().div_ceil(subjects.max(1));
         Overhead {
-            memory: self.subjects.estimated_memory() + expiries * EXPIRY_MEMORY_BYTES,
+            memory: self.subjects.estimated_memory()
+                + expiries * EXPIRY_MEMORY_BYTES
+                + self.caches.planner.borrow().bytes,
             disk: self.messages * SLOT_DISK_BYTES
                 + names * name_bytes
                 + expiries * EXPIRY_DISK_BYTES
