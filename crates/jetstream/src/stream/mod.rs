@@ -284,6 +284,22 @@ impl Stream {
         has_deliveries || has_direct_gets || has_reads
     }
 
+    /// Whether a burst has left buffers that are empty now. They spare a busy stream its allocations.
+    #[inline]
+    pub fn has_spare_buffers(&self, effects: &Effects) -> bool {
+        effects.queue.is_empty() && effects.queue.capacity() > 0
+            || self.leader.as_ref().is_some_and(|leader| leader.has_spare_buffers())
+    }
+
+    /// Frees those buffers. Otherwise each of many streams would keep the memory of its largest burst.
+    pub fn shrink_buffers(&mut self, effects: &mut Effects) {
+        self.leader.iter_mut().for_each(|leader| leader.shrink_buffers());
+        effects.queue.shrink_to_fit();
+        if effects.proposal.is_empty() {
+            effects.proposal = bytes::BytesMut::new();
+        }
+    }
+
     /// Updates the usage counters of server and account. `turn` and `apply` call it too.
     pub fn settle(&mut self, outside: &dyn Outside) {
         self.usage.update(&self.state, outside.limits());

@@ -209,6 +209,15 @@ impl Leader {
         !self.proposer.pending.is_empty() || self.holds_input(state) || !self.watchers.waiting.is_empty()
     }
 
+    /// See [`Stream::has_spare_buffers`](super::Stream::has_spare_buffers).
+    pub(super) fn has_spare_buffers(&self) -> bool {
+        self.proposer.pending.has_spare_capacity()
+    }
+
+    pub(super) fn shrink_buffers(&mut self) {
+        self.proposer.shrink();
+    }
+
     /// Whether a request would have to wait.
     pub(super) fn has_pending_changes(&self, state: &ReplicatedState) -> bool {
         self.proposer.pending.has_changes() || self.holds_input(state)

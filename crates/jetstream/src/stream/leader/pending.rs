@@ -282,6 +282,17 @@ impl PendingCommands {
         Some(command)
     }
 
+    pub(super) fn has_spare_capacity(&self) -> bool {
+        self.queue.is_empty() && self.queue.capacity() > 0
+    }
+
+    pub(super) fn shrink(&mut self) {
+        self.queue.shrink_to_fit();
+        self.ids.shrink_to_fit();
+        self.counters.shrink_to_fit();
+        self.markers.shrink_to_fit();
+    }
+
     /// Removes the newest entry if it is the progress of a fast batch, and returns the length of its command.
     pub(super) fn retract_batch_progress(&mut self) -> Option<usize> {
         let &PendingCommand::BatchProgress(length) = self.queue.back()? else { return None };

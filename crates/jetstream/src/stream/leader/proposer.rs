@@ -68,6 +68,12 @@ pub(super) struct Proposer {
 }
 
 impl Proposer {
+    pub(super) fn shrink(&mut self) {
+        self.pending.shrink();
+        self.acks.release_chunk();
+        self.offered.shrink_to_fit();
+    }
+
     pub(super) fn new(state: &ReplicatedState) -> Self {
         Self {
             pending: PendingCommands::new(state.store.state().last_sequence),

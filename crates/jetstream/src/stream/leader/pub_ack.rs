@@ -70,6 +70,10 @@ impl PubAcks {
         }
     }
 
+    pub(super) fn release_chunk(&mut self) {
+        self.chunk = BytesMut::new();
+    }
+
     fn begin(&mut self, sequence: u64, more: usize) {
         let needed = self.start.len() + NUMBER + 1 + more;
         if self.chunk.capacity() < needed {

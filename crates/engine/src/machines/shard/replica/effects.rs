@@ -1,9 +1,11 @@
 //! The second half of a turn: lets consumers deliver, and carries out what the stream asks for.
 
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use jetstream::Stream;
 use jetstream::effect::{Effect, Traffic, release_if_small};
+use store::Timestamp;
 
 use super::Replica;
 use super::local::Local;
@@ -15,6 +17,9 @@ use crate::base::room::Footprint;
 use crate::base::wal_batch::Record;
 use crate::directory::ConsumerEntry;
 use crate::machines::shard::context::Context;
+
+/// A busy stream allocates its buffers again this often.
+const SHRINK_AFTER: Duration = Duration::from_millis(100);
 
 impl Replica {
     pub(in crate::machines::shard) fn finish_turn(&mut self, cx: &mut Context) {
@@ -44,12 +49,28 @@ impl Replica {
         let inboxes_due = self.pull_inboxes.advance(cx, &self.local.asset, &self.local.stream);
         let report_due = self.durable_reports.advance(&self.local, cx);
         let notice_due = self.log.advance_commit_notice(&self.local, cx);
-        let deadline = [self.local.stream.poll_timeout(), inboxes_due, proposal_due, report_due, notice_due]
-            .into_iter()
-            .flatten()
-            .min();
+        let shrink_due = self.shrink_buffers(cx);
+        let deadline =
+            [self.local.stream.poll_timeout(), shrink_due, inboxes_due, proposal_due, report_due, notice_due]
+                .into_iter()
+                .flatten()
+                .min();
         let deadline = deadline.filter(|_| self.local.is_readable());
         self.local.set_deadline(cx, deadline);
+    }
+
+    /// Frees the buffers of a burst a moment after it. Returns when that is due.
+    fn shrink_buffers(&mut self, cx: &Context) -> Option<Timestamp> {
+        let (local, now) = (&mut self.local, cx.now.wall);
+        let next = now.saturating_add(SHRINK_AFTER);
+        // The clock may have stepped back.
+        if self.shrink_at.take_if(|at| *at <= now || *at > next).is_some() {
+            local.stream.shrink_buffers(&mut local.effects);
+        }
+        if local.stream.has_spare_buffers(&local.effects) {
+            self.shrink_at.get_or_insert(next);
+        }
+        self.shrink_at
     }
 
     /// Runs the stream's timers, after the shard has removed their deadline.

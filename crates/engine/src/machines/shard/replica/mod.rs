@@ -37,6 +37,7 @@ mod succession;
 use std::sync::atomic::Ordering::Relaxed;
 
 use multiraft::NodeId;
+use store::Timestamp;
 
 use crate::machines::shard::context::Context;
 use crate::runtime::input::Assign;
@@ -66,6 +67,8 @@ pub(super) struct Replica {
     pub(super) needs_scrub: bool,
     /// The memory of its open block that the shard has counted, by `OpenPart`.
     pub(super) open_bytes: [u64; 2],
+    /// When it frees the buffers of a burst.
+    shrink_at: Option<Timestamp>,
     pub(super) clients: Clients,
     pub(super) pull_inboxes: PullInboxes,
     replica_reads: ReplicaReads,
@@ -83,6 +86,7 @@ impl Replica {
             leadership: Leadership::default(),
             integrity: Integrity::default(),
             open_bytes: [0; 2],
+            shrink_at: None,
             clients: Clients::default(),
             pull_inboxes: PullInboxes::default(),
             replica_reads: ReplicaReads::default(),
