@@ -156,6 +156,8 @@ impl Storage {
         };
         let damage = recovered.damage.clone();
         let mut stream = Stream::new(self.identity(asset), Arc::clone(&asset.config), store, recovered)?;
+        // This reads the first message, which a shard would otherwise do for many streams in one turn.
+        stream.state();
         stream.set_replicated(hints.is_replicated);
         Ok((stream, damage))
     }
