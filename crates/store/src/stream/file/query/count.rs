@@ -1,7 +1,7 @@
 //! Counts the messages of a filter in a range of sequences.
 //!
 //! The subject index answers for each subject that lies wholly inside or outside the range. Blocks are read
-//! only for subjects that cross an end of it, or if the range has fewer messages than the filter has
+//! only for subjects that cross an end of it, or if the range has far fewer messages than the filter has
 //! subjects.
 
 use std::ops::RangeInclusive;
@@ -17,6 +17,8 @@ use crate::stream::{Count, Error, Filter, SubjectState};
 
 /// The subject index may always be asked about this many subjects.
 const BUDGET_MIN: usize = 16;
+/// A message in a block costs as much as so many subjects, because its index is decoded and then matched.
+const SUBJECTS_PER_MESSAGE: usize = 2;
 /// Looking so many subjects up in the runs costs less than the index of one block.
 const RUN_SUBJECTS_PER_BLOCK: usize = 512;
 /// This limits the memory of a count.
@@ -49,7 +51,7 @@ impl Query<'_> {
         range: &RangeInclusive<u64>,
         pause: PauseAt,
     ) -> Result<Option<u64>, Error> {
-        let budget = length(range).max(BUDGET_MIN);
+        let budget = length(range).saturating_mul(SUBJECTS_PER_MESSAGE).max(BUDGET_MIN);
         if range.is_empty() || filter.lookup_cost() > budget {
             return Ok(range.is_empty().then_some(0));
         }
