@@ -36,6 +36,7 @@ use crate::stream::file::format::journal::{Garbage, Record};
 use crate::stream::file::format::meta::BlockMeta;
 use crate::stream::file::runs::preload::{Preloaded, Recorded, preload};
 use crate::stream::subjects::SubjectIndex;
+use crate::stream::work::{self, Work};
 use crate::stream::{Damage, Error, Recovered, SubjectState};
 
 /// The state of a store at its last checkpoint.
@@ -324,6 +325,7 @@ impl Builder {
             IndexSource::File => {}
             IndexSource::Scan => block.index_location = IndexLocation::Memory(Arc::new(index)),
             IndexSource::ScanOfActive => {
+                work::add(Work::Entry, index.slots() as usize);
                 block.index_location = IndexLocation::Active;
                 self.blocks.active = Some(ActiveBlock::new(index));
             }
