@@ -28,6 +28,8 @@ use self::records::{Records, SEEN_BYTES, Seen};
 use crate::headroom::{ID_MEMORY_BYTES, IDS_MAX};
 use crate::limits::Limits;
 
+/// Ids that a stream may always have, so that other streams cannot stop it.
+const IDS_FREE: usize = 128;
 /// Ids that expire at each insertion, so that one publish never pays for a long pause.
 const EXPIRE_PER_INSERT: usize = 64;
 /// Ids that expire at one timeout, for the same reason.
@@ -85,9 +87,9 @@ impl Dedupe {
 
     /// Whether further ids must be refused until some have expired. `pending` counts the proposed ones.
     pub(crate) fn is_full(&self, limits: &Limits, pending: usize) -> bool {
-        let needed = (pending as u64 + 1) * ID_MEMORY_BYTES;
-        self.records.len() + pending >= IDS_MAX
-            || !limits.stream_has_memory(Purpose::MessageIds, needed, || self.bytes())
+        let (ids, needed) = (self.records.len() + pending, (pending as u64 + 1) * ID_MEMORY_BYTES);
+        ids >= IDS_MAX
+            || ids >= IDS_FREE && !limits.stream_has_memory(Purpose::MessageIds, needed, || self.bytes())
     }
 
     /// The memory of the window.

@@ -73,8 +73,11 @@ fn the_largest_stream_is_refused_first_and_small_ones_are_bounded_together() {
         let before = charged(&large);
         let mut small = Vec::from_iter((0..20).map(|_| neighbour(&large, fields)));
         let stored = Vec::from_iter(small.iter_mut().map(fill));
-        assert!(stored[0] > 128 && stored[19] == 0 && fill(&mut large) == 0, "{purpose:?}: {stored:?}");
-        assert!(charged(&large) - before <= LIMIT / 15, "{purpose:?}: {before}, {}", charged(&large));
+        // A file stream always has room for 128 subjects and ids, of less than 64 bytes each.
+        let free = if purpose == Purpose::MemoryStreams { 0 } else { 128 };
+        assert!(stored[0] > 128 && stored[19] == free && fill(&mut large) == 0, "{purpose:?}: {stored:?}");
+        let grown = charged(&large) - before;
+        assert!(grown <= LIMIT / 15 + 20 * free * 64, "{purpose:?}: {grown}");
     }
 }
 

@@ -18,6 +18,8 @@ use crate::stream::leader::message::PublishRequest;
 
 /// Overhead assumed for each pending message, which no index holds yet.
 const PENDING_MESSAGE_BYTES: u64 = 96;
+/// Subjects that a file stream may always have, so that other streams cannot stop it.
+const SUBJECTS_FREE: u64 = 128;
 
 const NO_ID_MEMORY: &str = "too many message ids, shorten duplicate_window or raise max_working_memory if it is set, \
                             or else the memory limit";
@@ -127,6 +129,8 @@ fn check_room(
             || may_use_spare && limits.has_spare_memory(bytes)
     };
     let adds_schedule = || timers.is_schedule && state.schedules.get(subject).is_none();
+    let adds_subject =
+        || state.store.state().subjects >= SUBJECTS_FREE && state.store.subject_state(subject).is_none();
     let needed = view.pending.bytes() + size + pending;
     let reason = match view.config().storage {
         Storage::Memory if !fits(Purpose::MemoryStreams, needed) => NO_MEMORY,
@@ -134,7 +138,7 @@ fn check_room(
         // In a file stream, only new subjects and timers take memory.
         Storage::File
             if !fits(Purpose::Indexes, pending + subject.len() as u64)
-                && (timers.has_ttl || adds_schedule() || state.store.subject_state(subject).is_none()) =>
+                && (timers.has_ttl || adds_schedule() || adds_subject()) =>
         {
             NO_MEMORY
         }
