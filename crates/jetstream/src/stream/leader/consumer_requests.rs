@@ -73,7 +73,9 @@ pub(super) fn create(
     }
     // A generated name is not part of the configuration.
     let name = if config.name.is_empty() { unused_name(ctx) } else { config.name.clone() };
-    let Some(plan) = watchers.plan(ctx, &config)? else { return Ok(Creation::Waits) };
+    let Some(plan) = watchers.plan(ctx, &config, !proposer.pending.is_empty())? else {
+        return Ok(Creation::Waits);
+    };
     let (id, created) = (ctx.state.consumers.next_id(), ctx.now());
     NewConsumer::new(&name, &config, plan)?.propose(ctx, proposer, id, created, Some(token));
     watchers.proposed = matches!(plan, Plan::Leader { .. }).then_some(id);

@@ -82,6 +82,9 @@ impl Leader {
     /// Executes the requests that no longer wait. A change of the consumers holds up the requests after it.
     #[inline]
     pub(crate) fn execute_ready_requests(&mut self, ctx: &mut Context<'_>, gets: &mut PendingGets) {
+        if self.watchers.is_held_up {
+            self.repeat_oldest_watcher(ctx, gets);
+        }
         while let Some(waiting) = self.proposer.pending.pop_request() {
             match waiting {
                 PendingCommand::Reply(token, response) => ctx.reply(token, Ok(*response)),
@@ -188,11 +191,18 @@ impl Leader {
     pub(crate) fn continue_watchers(&mut self, ctx: &mut Context<'_>, gets: &mut PendingGets) -> bool {
         self.watchers.examined = 0;
         // The end of a paused command or of a change of the consumers brings another turn.
-        if self.watchers.waiting.is_empty()
-            || ctx.state.is_paused()
-            || self.proposer.pending.has_consumer_changes()
-        {
+        if self.watchers.waiting.is_empty() || ctx.state.is_paused() {
             return false;
+        }
+        self.repeat_oldest_watcher(ctx, gets);
+        !self.watchers.waiting.is_empty() && !self.watchers.is_held_up
+    }
+
+    /// A request that a change of the consumers holds up goes before the next such change, or it could wait forever.
+    fn repeat_oldest_watcher(&mut self, ctx: &mut Context<'_>, gets: &mut PendingGets) {
+        self.watchers.is_held_up = self.proposer.pending.has_consumer_changes();
+        if self.watchers.is_held_up {
+            return;
         }
         let mut waiting = std::mem::take(&mut self.watchers.waiting);
         if let Some((token, request)) = waiting.pop_front() {
@@ -200,7 +210,6 @@ impl Leader {
         }
         self.watchers.waiting.drain(..).for_each(|unfinished| waiting.push_front(unfinished));
         self.watchers.waiting = waiting;
-        !self.watchers.waiting.is_empty()
     }
 
     fn schedule_read(

@@ -43,6 +43,8 @@ pub(super) struct Watchers {
     pub(super) waiting: VecDeque<(Token, Request)>,
     /// The subjects that this turn's listings have examined.
     pub(super) examined: u64,
+    /// Whether the oldest request has missed its turn because a change of the consumers was pending.
+    pub(super) is_held_up: bool,
     /// The consumer with [`Plan::Leader`] whose creation is proposed.
     pub(super) proposed: Option<u64>,
 }
@@ -53,6 +55,7 @@ impl Watchers {
         &mut self,
         ctx: &mut Context<'_>,
         config: &ConsumerConfig,
+        has_pending_commands: bool,
     ) -> Result<Option<Plan>, ApiError> {
         if config.deliver_policy != DeliverPolicy::LastPerSubject {
             return Ok(Some(Plan::Replicas));
@@ -67,8 +70,12 @@ impl Watchers {
         if let Some(start) = start_without_list(ctx, &listing).map_err(failed)? {
             return Ok(Some(Plan::Nowhere { start }));
         }
-        let (size, start, is_long) =
-            (listing.found().size(), first_or_next(ctx, &listing), listing.is_long(ctx.limits()));
+        // A pending command may remove a subject's last message, and so put an older one on the list.
+        let start = match has_pending_commands {
+            true => ctx.state.store.state().first_sequence.max(1),
+            false => first_or_next(ctx, &listing),
+        };
+        let (size, is_long) = (listing.found().size(), listing.is_long(ctx.limits()));
         ctx.keep_last_values(listing);
         if !is_complete {
             return Ok(None);

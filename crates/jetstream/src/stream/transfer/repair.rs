@@ -143,6 +143,7 @@ pub fn repair(stream: &mut Stream, bytes: Bytes) -> Result<(), InstallError> {
     // Repairing the messages does not complete a half-applied entry.
     stream.transfer.needs_rebuild = stream.needs_rebuild();
     stream.state.store.repair(&wire::messages(body)?)?;
+    stream.state.last_values.clear();
     stream.state.consumers.wake_waiting();
     if let Some(leader) = &mut stream.leader {
         leader.messages_repaired();
@@ -156,6 +157,7 @@ pub fn write_off_damage(stream: &mut Stream) {
     for damage in stream.state.store.write_off_damage() {
         stream.health.note_lost(damage.sequences, stream.state().last_sequence);
     }
+    stream.state.last_values.clear();
     stream.transfer.needs_rebuild &= stream.failure().is_some();
     stream.state.checkpoints.mark(Unsaved::Entries);
     stream.state.consumers.wake_waiting();

@@ -200,6 +200,39 @@ fn the_stream_changes_while_its_subjects_are_listed() {
 }
 
 #[test]
+fn a_watcher_is_created_while_other_consumers_change_in_every_turn() {
+    let mut bench = bucket(5, 300);
+    request_watch(&mut bench, "c", "s.>", ORDERED);
+    let is_created = (0..100).any(|number| {
+        let config = format!(r#"{{"durable_name":"other{number}","ack_policy":"explicit"}}"#);
+        let config = serde_json::from_str(&config).unwrap();
+        bench.request(Request::CreateConsumer { config, action: ConsumerAction::default(), pedantic: false });
+        answers(turn(&mut bench)).into_iter().any(|info| info.unwrap().name == "c")
+    });
+    assert!(is_created);
+    bench.settle();
+    assert_eq!(read_all(&mut bench), last_values(&bench, "s.>"));
+}
+
+#[test]
+fn a_removal_that_is_pending_at_the_end_of_a_listing_uncovers_an_older_value() {
+    for (turns, kind) in (0..40).flat_map(|turns| [(turns, ORDERED), (turns, DURABLE)]) {
+        // The first message is superseded by the one that is deleted.
+        let mut bench = bucket(5, 300);
+        let sequence = bench.stream.store().subject_state(b"s.0.0").unwrap().last;
+        request_watch(&mut bench, "c", "s.>", kind);
+        (0..turns).for_each(|_| drop(turn(&mut bench)));
+        if bench.stream.consumers().next().is_some() {
+            assert!(turns > 20, "{turns}");
+            continue;
+        }
+        bench.request(Request::DeleteMessage { sequence, erase: false });
+        bench.settle();
+        assert_eq!(read_all(&mut bench), last_values(&bench, "s.>"), "after {turns} turns");
+    }
+}
+
+#[test]
 fn puts_are_acknowledged_in_every_turn_of_a_listing() {
     for kind in [ORDERED, DURABLE] {
         let mut bench = bucket(5, 300);
