@@ -3,6 +3,7 @@
 //! A batch costs a visit of each consumer, and more for each message that a consumer holds. So the first batch is small, and
 //! its cost sets the size of the next one.
 
+use smallvec::SmallVec;
 use store::stream::Removed;
 
 use super::{Env, ReplicatedState};
@@ -12,14 +13,15 @@ const BATCH_MIN: usize = 32;
 
 /// Removed messages in ascending order, of which the consumers do not know yet.
 pub(super) struct RemovalBatch {
-    removed: Vec<Removed>,
+    /// A publish to a full stream displaces one or two, which must need no allocation.
+    removed: SmallVec<[Removed; 2]>,
     len_max: usize,
     reason: RemoveReason,
 }
 
 impl RemovalBatch {
     pub(super) fn new(reason: RemoveReason) -> Self {
-        Self { removed: Vec::new(), len_max: BATCH_MIN, reason }
+        Self { removed: SmallVec::new(), len_max: BATCH_MIN, reason }
     }
 
     /// Returns false if the step has ended.

@@ -14,8 +14,6 @@ use super::steps::Progress;
 use super::{Env, ReplicatedState};
 use crate::consumer::{Applied, RemoveReason};
 
-/// A publish displaces few messages. Beyond this many, a limit was lowered and consumers are notified in a batch.
-const SINGLE_REMOVALS_MAX: usize = 16;
 /// Subjects whose counts are read for the cost of one removal.
 const SUBJECTS_PER_REMOVAL: u64 = 8;
 
@@ -125,7 +123,7 @@ impl ReplicatedState {
         if config.discard == Discard::New || messages_max.is_none() && bytes_max.is_none() {
             return Ok(Progress::Done);
         }
-        let (mut count, mut batch) = (0, RemovalBatch::new(RemoveReason::Limits));
+        let mut batch = RemovalBatch::new(RemoveReason::Limits);
         let progress = loop {
             let stored = self.store.state();
             let messages = stored.messages.saturating_sub(self.dead_letters.len() as u64);
@@ -150,11 +148,7 @@ impl ReplicatedState {
             }
             // An unreadable message is not found, and trying again would not end.
             let Some(removed) = self.remove_from_store(first, false)? else { break Progress::Done };
-            count += 1;
-            if count <= SINGLE_REMOVALS_MAX {
-                let (consumers, mut ctx) = self.consumers_mut(env);
-                consumers.removed(&mut ctx, &removed, RemoveReason::Limits);
-            } else if !batch.push(self, env, removed) {
+            if !batch.push(self, env, removed) {
                 self.steps.spend(u64::MAX);
             }
         };

@@ -164,10 +164,11 @@ fn entries_beyond_a_full_queue_take_steps_in_proportion_to_their_size() {
 #[test]
 fn publishes_to_a_full_stream_need_no_pause() {
     let (mut bench, _) = filled(r#""max_msgs":300"#);
-    (0..100).for_each(|_| bench.publish("s.0", Bytes::new(), Bytes::new(), None));
+    // More than a command may remove in a step, but the consumer's work on them fits into one.
+    (0..5 * STEP).for_each(|_| bench.publish("s.0", Bytes::new(), Bytes::new(), None));
     bench.held.push(bench.effects.proposal.split().freeze());
     bench.commit();
-    assert_eq!((bench.stream.is_applying(), bench.stream.state().first_sequence), (false, 101));
+    assert_eq!((bench.stream.is_applying(), bench.stream.state().first_sequence), (false, 5 * STEP + 1));
 }
 
 /// Commits what is proposed and applies it. Returns the number of steps.
