@@ -656,7 +656,10 @@ fn the_space_of_deleted_messages_is_reclaimed() {
         let bytes = store.state().bytes;
         assert_eq!(store.state().messages, 49);
         assert!(disk.used() < bytes * 4 + 20_000, "{form:?}: {} bytes of disk for {bytes}", disk.used());
-        assert!(disk.files().len() < 12, "{form:?}: {:?}", disk.files());
+        // Of 150 blocks, one of each size is left, because only similar ones are merged.
+        let blocks = disk.files().into_iter().filter(|path| path.extension() == Some("blk".as_ref())).count();
+        assert!(blocks <= 150_usize.ilog2() as usize, "{form:?}: {:?}", disk.files());
+        assert!(disk.files().len() <= 2 * blocks + 2, "{form:?}: {:?}", disk.files());
         check_counters(&store);
     }
 }
