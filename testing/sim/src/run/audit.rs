@@ -21,6 +21,8 @@ const RECOVERY_TIME: u64 = 40 * SECOND;
 const POLL_INTERVAL: u64 = 250 * MILLISECOND;
 /// Enough for a request in a healthy cluster.
 const ANSWER_TIME: u64 = 20 * MILLISECOND;
+/// The longest delay of a request in a healthy cluster: a new stream waits 1.5 s for servers that may be joining.
+const DELAY_MAX: u64 = 1600 * MILLISECOND;
 /// Four in use and four spare ones.
 const SEGMENTS_MAX: usize = 8;
 const RECLAIM_TIME: u64 = 3 * SECOND;
@@ -71,7 +73,7 @@ impl Run {
         }
         self.await_convergence()?;
         // Delayed requests take effect or expire, once the syncs that began on a slow disk have ended.
-        self.advance(self.cluster.busy_for() + SECOND)?;
+        self.advance(self.cluster.busy_for() + DELAY_MAX)?;
         if self.size() == 1
             && let Some(engine) = self.cluster.servers[0].engine()
             && let dropped = engine.counters().dropped_requests.load(Relaxed)
