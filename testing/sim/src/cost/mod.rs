@@ -48,6 +48,7 @@ const OPEN_FAULTS: &[(&str, &[&str])] = &[
     ),
     ("a start after a kill", &["Messages+Subjects"]),
     ("a start that replays puts", &["Messages+Subjects"]),
+    ("a start with open blocks", &["Messages+Streams"]),
     ("the memory of a follower", &["Messages+Subjects"]),
     ("a follower catches up from a snapshot", &["Subjects+Watchers"]),
     ("a scrape of a new leader, for each reader", &["Messages+Subjects/memory"]),
