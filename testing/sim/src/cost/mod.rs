@@ -35,17 +35,6 @@ const MEMORY_SLACK_OF_LOADS: u64 = 256 << 10;
 /// The rows that exceed their bounds in these cases, because of a fault of the product. Such a row fails once it is
 /// within them, so that it leaves this list.
 const OPEN_FAULTS: &[(&str, &[&str])] = &[
-    (
-        "a lower history under readers",
-        &[
-            "Messages+Subjects",
-            "Messages+Readers",
-            "Messages+Watchers",
-            "Messages+Streams",
-            "Messages+FilledVolume",
-            "Messages+Readers/memory",
-        ],
-    ),
     ("a start after a kill", &["Messages+Subjects"]),
     ("a start that replays puts", &["Messages+Subjects"]),
     ("a start with open blocks", &["Messages+Streams"]),

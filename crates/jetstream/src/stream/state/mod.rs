@@ -26,6 +26,7 @@ mod salvage;
 mod schedules;
 mod source_scan;
 mod steps;
+mod subject_limit;
 
 use std::sync::Arc;
 

@@ -14,9 +14,6 @@ use super::steps::Progress;
 use super::{Env, ReplicatedState};
 use crate::consumer::{Applied, RemoveReason};
 
-/// Subjects whose counts are read for the cost of one removal.
-const SUBJECTS_PER_REMOVAL: u64 = 8;
-
 /// The ack that removes a message from a work queue, where mirrors and sources share it with a worker.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum QueueRemoval {
@@ -40,8 +37,7 @@ impl ReplicatedState {
     /// Enforces the limits of every subject and of the whole stream.
     pub(super) fn enforce_all_limits(&mut self, env: &mut Env<'_>) -> Result<(), StoreError> {
         if let Some(max) = limit(self.config().max_msgs_per_subject) {
-            let mut start = Box::default();
-            self.in_steps(env, move |state, env| state.trim_subjects(env, &mut start, max))?;
+            self.enforce_subject_limit(env, max)?;
         }
         self.in_steps(env, Self::trim_stream)
     }
@@ -55,44 +51,23 @@ impl ReplicatedState {
         self.trim_stream(env)
     }
 
-    /// Trims the subjects from `start` on, and moves `start` to where the next step begins.
-    fn trim_subjects(
-        &mut self,
-        env: &mut Env<'_>,
-        start: &mut Box<[u8]>,
-        max: u64,
-    ) -> Result<Progress, StoreError> {
-        let (mut full, mut next) = (Vec::<Box<[u8]>>::new(), None);
-        let (work_max, mut work, mut read) =
-            (self.steps.allowance.saturating_mul(SUBJECTS_PER_REMOVAL), 0, 0);
-        self.store.for_each_count(start, &mut |subject, messages| {
-            if work >= work_max {
-                next = Some(subject.into());
-                return false;
-            }
-            if messages > max {
-                full.push(subject.into());
-            }
-            (work, read) = (work + 1 + messages.saturating_sub(max) * SUBJECTS_PER_REMOVAL, read + 1);
-            true
-        });
-        for subject in full {
-            if self.trim_subject(env, &subject, max)? == Progress::Paused {
-                next = Some(subject);
-                break;
-            }
-        }
-        self.steps.spend(read / SUBJECTS_PER_REMOVAL);
-        Ok(Progress::advance(start, next))
-    }
-
-    fn trim_subject(&mut self, env: &mut Env<'_>, subject: &[u8], max: u64) -> Result<Progress, StoreError> {
-        let max = max.saturating_add(self.dead_letters.count_of_subject(subject));
-        let reason = if self.config().retention == Retention::Limits {
+    /// Why `max_msgs_per_subject` removes a message.
+    pub(super) fn displacement_reason(&self) -> RemoveReason {
+        if self.config().retention == Retention::Limits {
             RemoveReason::Replaced
         } else {
             RemoveReason::Limits
-        };
+        }
+    }
+
+    pub(super) fn trim_subject(
+        &mut self,
+        env: &mut Env<'_>,
+        subject: &[u8],
+        max: u64,
+    ) -> Result<Progress, StoreError> {
+        let max = max.saturating_add(self.dead_letters.count_of_subject(subject));
+        let reason = self.displacement_reason();
         while let Some(stored) = self.store.subject_state(subject).filter(|stored| stored.messages > max) {
             let first = match self.dead_letters.first_removable(
                 &*self.store,
