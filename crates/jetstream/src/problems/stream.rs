@@ -110,23 +110,28 @@ fn check_messages(found: &mut Found<'_>, info: &StreamInfo, losses: Losses) {
     }
 }
 
-/// Reports an account that has nearly all the streams that it may have. Its largest stream reports its storage.
+/// The limits that an account has nearly reached. Its largest stream reports the storage too, with the remedy.
 pub fn of_account(stats: &AccountStats) -> Vec<Problem> {
     let mut found = Found::default();
-    let mut check = |tier: &str, streams: i64, limits: &Limits| {
-        if let fill @ NEARLY_FULL_PERCENT.. = percent(streams.unsigned_abs(), limits.max_streams) {
-            found.add(
-                if fill >= 100 { Critical } else { Warning },
-                Kind::AccountLimit,
-                format!(
-                    "At {fill}% of its limit for {tier}streams. Delete streams, or raise its max_streams."
-                ),
-            );
+    let mut check = |tier: &str, used: [u64; 3], limits: &Limits| {
+        let named = [
+            ("file storage", limits.max_storage),
+            ("memory storage", limits.max_memory),
+            ("streams", limits.max_streams),
+        ];
+        for (used, (name, limit)) in used.into_iter().zip(named) {
+            if let fill @ NEARLY_FULL_PERCENT.. = percent(used, limit) {
+                found.add(
+                    if fill >= 100 { Critical } else { Warning },
+                    Kind::AccountLimit,
+                    format!("At {fill}% of its limit for {tier}{name}."),
+                );
+            }
         }
     };
-    check("", stats.streams, &stats.limits);
+    check("", [stats.storage, stats.memory, stats.streams.unsigned_abs()], &stats.limits);
     for (name, tier) in &stats.tiers {
-        check(&format!("{name} "), tier.streams, &tier.limits);
+        check(&format!("{name} "), [tier.storage, tier.memory, tier.streams.unsigned_abs()], &tier.limits);
     }
     found.worst_first()
 }

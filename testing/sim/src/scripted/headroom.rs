@@ -63,13 +63,14 @@ fn limit_account(settings: &mut Settings, bytes: u64) {
     account.limits = Some(AccountLimits::Flat(limits));
 }
 
-/// The problems about limits, as `severity kind stream: detail`.
+/// The streams' problems about limits, as `severity kind stream: detail`.
 fn problems(bed: &mut Testbed, account: &str) -> Vec<String> {
     let answer = bed.api(0, account, "PROBLEMS", "");
     let fields = |own: &Value| {
         let [severity, kind, stream, detail] =
             ["severity", "kind", "stream", "detail"].map(|field| own[field].as_str().unwrap_or_default());
-        kind.ends_with("Limit").then(|| format!("{severity} {kind} {stream}: {detail}"))
+        (kind.ends_with("Limit") && !stream.is_empty())
+            .then(|| format!("{severity} {kind} {stream}: {detail}"))
     };
     answer["problems"].as_array().unwrap().iter().filter_map(fields).collect()
 }
@@ -187,6 +188,11 @@ fn the_storage_of_an_account() {
     let words = ["account's file storage", "max_file"];
     let case = Case { set, kind: "AccountLimit", words, name: "account_storage", ..FILE_STORE };
     case.run();
+    // Programs for earlier releases look for it on the account.
+    let answer = case.fill().0.api(0, ACCOUNT, "PROBLEMS", "");
+    let is_of_account =
+        |own: &Value| own["kind"] == "AccountLimit" && own["stream"].as_str().is_none_or(str::is_empty);
+    assert!(answer["problems"].as_array().unwrap().iter().any(is_of_account), "{answer}");
     Case {
         storage: "memory",
         words: ["account's memory storage", "max_mem"],
