@@ -39,7 +39,7 @@ impl Holdings {
         self.lock().values().cloned().collect()
     }
 
-    /// Their order is random, so it takes `n log n` comparisons for each of `n` streams to look for a larger one.
+    /// Whether one is wanted. The order is random, so `n` streams that each look for a larger one take `n log n` comparisons in all.
     pub(crate) fn any(&self, is_wanted: impl Fn(&Holding) -> bool) -> bool {
         self.lock().values().any(|own| is_wanted(own))
     }

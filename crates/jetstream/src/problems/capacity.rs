@@ -83,10 +83,10 @@ fn describe(usage: &LimitUse) -> String {
         0..10 => format!("{} KiB", usage.bytes.div_ceil(1 << 10)),
         mebibytes => format!("{mebibytes} MiB"),
     };
-    let rank = if usage.is_largest { "the most" } else { "but not the most" };
+    let rank = if usage.is_largest { "the largest" } else { "not the largest" };
     format!(
-        "The {limit} is at {}%, and publishes are rejected when it is full. This stream uses {size}, {rank} of the \
-         account's streams on its server. {remedy}.",
+        "The {limit} is at {}%, and publishes are rejected when it is full. This stream uses {size}, and is {rank} of \
+         the account's streams on its server. {remedy}.",
         usage.percent
     )
 }
