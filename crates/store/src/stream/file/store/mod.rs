@@ -37,6 +37,8 @@ use crate::stream::{
 const EXPIRY_MEMORY_BYTES: u64 = 32;
 /// Disk space for that TTL, in the record and in the index.
 const EXPIRY_DISK_BYTES: u64 = 20;
+/// Memory for a closed block: its counters, and its entries in the list and in its run.
+const BLOCK_MEMORY_BYTES: u64 = 512;
 /// Index bytes per message: its position and subject, and its sequence if the block has gaps.
 const SLOT_DISK_BYTES: u64 = 12;
 /// A block and its index each leave half a page of the file system unused.
@@ -183,6 +185,7 @@ impl StreamStore for FileStore {
         Overhead {
             memory: self.subjects.estimated_memory()
                 + expiries * EXPIRY_MEMORY_BYTES
+                + blocks.saturating_sub(1) * BLOCK_MEMORY_BYTES
                 + self.caches.planner.borrow().bytes,
             disk: self.messages * SLOT_DISK_BYTES
                 + names * name_bytes
