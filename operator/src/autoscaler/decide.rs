@@ -21,7 +21,18 @@ pub enum Known {
     /// Its demand at the servers that answered, and why others are missing.
     Partial(Need, String),
     /// It cannot be read, and why.
-    Unknown(String),
+    Unknown(Absence, String),
+}
+
+/// The kinds of unreadable sources.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Absence {
+    /// A rate needs another poll, or the servers are stopped on purpose. An idle workload is still known to be idle.
+    Expected,
+    /// The request has failed.
+    Failed,
+    /// The consumer, stream, queue group or service does not exist. Perhaps only a worker creates it.
+    Missing,
 }
 
 impl Known {
@@ -33,7 +44,7 @@ impl Known {
         match (need::need(source, track, reading, replicas), gap) {
             (Some(need), None) => Self::Need(need),
             (Some(need), Some(gap)) => Self::Partial(need, gap),
-            (None, gap) => Self::Unknown(gap.unwrap_or_else(needs_more)),
+            (None, gap) => Self::Unknown(Absence::Expected, gap.unwrap_or_else(needs_more)),
         }
     }
 
@@ -42,7 +53,7 @@ impl Known {
     pub const fn need(&self) -> Option<&Need> {
         match self {
             Self::Need(need) | Self::Partial(need, _) => Some(need),
-            Self::Unknown(_) => None,
+            Self::Unknown(..) => None,
         }
     }
 
@@ -51,7 +62,7 @@ impl Known {
     pub const fn problem(&self) -> Option<&String> {
         match self {
             Self::Need(_) => None,
-            Self::Partial(_, problem) | Self::Unknown(problem) => Some(problem),
+            Self::Partial(_, problem) | Self::Unknown(_, problem) => Some(problem),
         }
     }
 }
@@ -131,7 +142,16 @@ pub fn decide(plan: &Plan, now: Timestamp, current: i32, sources: &[Known], memo
         return Decision { desired, wanted: desired, active, reason: Cause::Paused };
     }
     if unknown {
-        return hold(plan, limits, (now, current), asked, active, memory);
+        let has =
+            |kind| sources.iter().any(|own| matches!(own, Known::Unknown(absence, _) if *absence == kind));
+        let floor = if active || has(Absence::Missing) {
+            limits.min.max(1)
+        } else if has(Absence::Failed) && memory.failures >= plan.failures_max {
+            limits.min
+        } else {
+            limits.idle
+        };
+        return hold(plan, limits, (now, current), (asked, floor), active, memory);
     }
     let idle = !active && now.duration_since(memory.last_active) >= plan.cooldown;
     let (unordered, ..) = combine(plan, current, sources, |need| need.replicas);
@@ -142,7 +162,8 @@ pub fn decide(plan: &Plan, now: Timestamp, current: i32, sources: &[Known], memo
         wanted
     } else {
         let stable = stabilize(plan, now, current, wanted, memory);
-        step(plan, limits, (now, current), stable, memory)
+        // No behaviour keeps a workload below the replicas that it has even without work.
+        step(plan, limits, (now, current), stable, memory).max(limits.idle.min(limits.max))
     };
     let reason = match wanted.cmp(&current) {
         _ if idle => Cause::Idle,
@@ -207,26 +228,25 @@ fn wanted(limits: Limits, current: i32, asked: i32, active: bool, idle: bool) ->
     asked.clamp(floor, limits.max.max(floor))
 }
 
-/// Suspends scale-down while a source is unreadable. Whatever is known can still scale up.
+/// Suspends scale-down while a source is unreadable. Whatever is known can still scale up, and `floor` applies at once.
 fn hold(
     plan: &Plan,
     limits: Limits,
     (now, current): (Timestamp, i32),
-    asked: i32,
+    (asked, floor): (i32, i32),
     active: bool,
     memory: &mut Memory,
 ) -> Decision {
     // A lowered maximum applies even now.
     let current = current.min(limits.max);
     let fallback = plan.fallback.filter(|_| memory.failures >= plan.failures_max);
-    let least = if active { asked.max(limits.min).max(1) } else { 0 };
-    let wanted = least.max(fallback.unwrap_or(0)).min(limits.max).max(current);
+    let wanted = asked.max(floor).max(fallback.unwrap_or(0)).min(limits.max).max(current);
     memory.needed(now, wanted);
     let stable = stabilize(plan, now, current, wanted, memory).max(current);
     let desired =
         if stable > current { step_up(plan, limits, (now, current), stable, memory) } else { current };
     let reason = if fallback.is_some() { Cause::Fallback } else { Cause::Hold };
-    Decision { desired, wanted, active, reason }
+    Decision { desired: desired.max(floor.min(limits.max)), wanted, active, reason }
 }
 
 /// The most conservative recommendation of the stabilization windows.

@@ -39,7 +39,7 @@ fn asks(replicas: f64) -> Known {
 }
 
 fn unknown() -> Known {
-    Known::Unknown("no answer".to_owned())
+    Known::Unknown(Absence::Failed, "no answer".to_owned())
 }
 
 /// Consecutive polls, with each decision applied at once.
@@ -167,6 +167,30 @@ fn an_unreadable_source_holds_the_replicas() {
     assert_eq!(polls.poll(&[asks(0.0)]).desired, 9);
     let mut asleep = Polls::new(plan(json!({"minReplicas": 0})), 0);
     assert_eq!(asleep.repeat(600, &unknown()), [0; 120]);
+}
+
+#[test]
+fn only_a_workload_that_is_known_to_be_idle_stays_below_its_minimum() {
+    let disabled = json!({"scaleUp": {"select": "Disabled", "stabilizationWindow": "60s"}});
+    for (changes, absence, expected) in [
+        (json!({"minReplicas": 2}), Absence::Expected, [2; 4]),
+        (json!({"minReplicas": 2, "behavior": disabled}), Absence::Failed, [2; 4]),
+        (json!({"minReplicas": 2, "idleReplicas": 0}), Absence::Expected, [0; 4]),
+        (json!({"minReplicas": 2, "idleReplicas": 0}), Absence::Failed, [0, 0, 2, 2]),
+        (json!({"minReplicas": 2, "idleReplicas": 0}), Absence::Missing, [2; 4]),
+        (json!({"minReplicas": 0}), Absence::Missing, [1; 4]),
+        (json!({"minReplicas": 0}), Absence::Failed, [0; 4]),
+        (json!({"minReplicas": 2, "paused": true, "pausedReplicas": 0}), Absence::Missing, [0; 4]),
+    ] {
+        let mut polls = Polls::new(plan(changes.clone()), 0);
+        assert_eq!(
+            polls.repeat(20, &Known::Unknown(absence, String::new())),
+            expected,
+            "{changes} {absence:?}"
+        );
+    }
+    let mut polls = Polls::new(plan(json!({"minReplicas": 2, "behavior": disabled})), 0);
+    assert_eq!(polls.repeat(10, &asks(9.0)), [2; 2]);
 }
 
 #[test]

@@ -14,7 +14,7 @@ use kube::runtime::events::Event;
 use kube::{Api, Resource, ResourceExt};
 use parking_lot::Mutex;
 
-use super::decide::{self, Known};
+use super::decide::{self, Absence, Known};
 use super::idle::{COST, Survey};
 use super::memory::Memory;
 use super::plan::Plan;
@@ -234,25 +234,29 @@ async fn poll_and_write(
     for ((source, followed), reading) in sources.iter().zip(memory.follow(now, sources)).zip(readings) {
         let (known, problem) = match reading {
             Ok(reading) => (
-                Some(Known::of(source, &mut followed.track, &reading, found.present)),
+                Some(Known::of(source, &mut followed.track, &reading, found.workers())),
                 reading.gap.map(|gap| Problem::transient(Reason::Unreachable, gap)),
             ),
             Err(Problem::Operator(error @ Error::Stopped(_))) => return Err(error),
             Err(problem) => (None, Some(problem)),
         };
-        let mut text = String::new();
+        let (mut absence, mut text) = (Absence::Expected, String::new());
         if let Some(problem) = problem {
             let reason;
             (reason, text) =
                 match Box::pin(read::planned_outage(&reader, &namespace, source, &problem, now)).await {
                     Some(outage) => (outage.reason(), outage.explain(&problem.to_string())),
-                    None => stale::judge(&problem, (followed.read_at(), Timestamp::now()), interval),
+                    None => {
+                        let is_missing = problem.reason() == Reason::SourceMissing;
+                        absence = if is_missing { Absence::Missing } else { Absence::Failed };
+                        stale::judge(&problem, (followed.read_at(), Timestamp::now()), interval)
+                    }
                 };
             outcome.source_reason = outcome.source_reason.or(Some(reason));
         }
         outcome
             .sources
-            .push(known.unwrap_or_else(|| Known::Unknown(format!("{}: {text}", source.describe()))));
+            .push(known.unwrap_or_else(|| Known::Unknown(absence, format!("{}: {text}", source.describe()))));
     }
     outcome.decision = Some(decide::decide(plan, now, found.wanted, &outcome.sources, memory));
     if outcome.conflict.is_some() || object.paused() {

@@ -164,7 +164,7 @@ fn sources(
                 error: known.problem().cloned(),
             },
             // The last values stay, with their time.
-            Some(Known::Unknown(problem)) => SourceStatus {
+            Some(Known::Unknown(_, problem)) => SourceStatus {
                 error: Some(problem.clone()),
                 ..old
                     .sources
@@ -218,7 +218,9 @@ fn ready(
     if scaling.status != Status::True {
         return finding(ConditionType::Ready, false, Reason::Degraded, scaling.message.clone());
     }
-    match metrics.filter(|metrics| metrics.status == Status::False) {
+    // A partial reading can still scale up, so a server that is down does not fail the application's deployment.
+    let is_blind = outcome.sources.iter().any(|source| source.need().is_none());
+    match metrics.filter(|metrics| is_blind && metrics.status == Status::False) {
         Some(metrics) => finding(ConditionType::Ready, false, Reason::Degraded, metrics.message.clone()),
         None => finding(ConditionType::Ready, true, Reason::Ready, scaling.message.clone()),
     }
@@ -257,15 +259,15 @@ fn scaling(object: &NatsAutoscaler, outcome: &Outcome) -> Finding {
         );
     };
     let current = outcome.current.unwrap_or(0);
-    let capped;
+    let detail;
     let (reason, text) = match decision.reason {
         Cause::Paused => return condition(false, Reason::Paused, "spec.paused is set".to_owned()),
         Cause::Hold => (Reason::Hold, "a source cannot be read in full, so scale-down is suspended"),
         Cause::Fallback => (Reason::Fallback, "a source keeps failing, so fallback.replicas is the minimum"),
         Cause::AboveTarget => (Reason::AboveTarget, "load is above the target"),
         Cause::LimitedByMaximum(needed) => {
-            capped = format!("the load needs {needed} replicas, but maxReplicas is {}", decision.wanted);
-            (Reason::AboveTarget, capped.as_str())
+            detail = format!("the load needs {needed} replicas, but maxReplicas is {}", decision.wanted);
+            (Reason::AboveTarget, detail.as_str())
         }
         Cause::BelowTarget => (Reason::BelowTarget, "load is below the target"),
         Cause::WithinTolerance => (Reason::WithinTolerance, "no scaling needed"),
@@ -277,7 +279,17 @@ fn scaling(object: &NatsAutoscaler, outcome: &Outcome) -> Finding {
             Reason::JobsRunning,
             "scale-down waits for workers that have a job, or whose job may outlast terminationGracePeriodSeconds",
         ),
-        Cause::Idle if decision.desired == 0 => (Reason::ScaledToZero, "there is no work"),
+        Cause::Idle if decision.desired == 0 => {
+            let threshold = outcome.sources.iter().find_map(|known| known.need()?.inactive_threshold);
+            detail = threshold.map_or_else(|| "there is no work".to_owned(), |threshold| {
+                format!(
+                    "there is no work, and without workers the consumer expires after {} and loses its position; remove its inactive \
+                     threshold, or set idleReplicas to 1",
+                    short_text(threshold)
+                )
+            });
+            (Reason::ScaledToZero, detail.as_str())
+        }
         Cause::Idle => (Reason::Idle, "there is no work"),
     };
     condition(

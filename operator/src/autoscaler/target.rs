@@ -34,6 +34,14 @@ pub struct Target {
     pub version: Option<String>,
 }
 
+impl Target {
+    /// The replicas by which a demand is measured. A rollout's additional pods do not count, or each poll would adopt them.
+    #[must_use]
+    pub fn workers(&self) -> i32 {
+        self.present.min(self.wanted)
+    }
+}
+
 /// Why a target cannot be scaled: the reason of `ScalingActive`, and what to do.
 pub type Unscalable = (Reason, String);
 

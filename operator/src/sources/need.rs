@@ -1,6 +1,7 @@
 //! Computes the replicas that a source's readings call for. Pure.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use api::Time;
 use api::jetstream::consumer::ConsumerInfo;
@@ -174,6 +175,8 @@ pub struct Need {
     pub obstacle: Option<Obstacle>,
     /// The jobs in progress, as far as the servers know them.
     pub running: Running,
+    /// The time without workers after which a consumer is deleted.
+    pub inactive_threshold: Option<Duration>,
 }
 
 impl Need {
@@ -296,6 +299,7 @@ fn consumer(
         value: backlog,
         backlog: Some((pending, ack_pending)),
         wait: queue.age,
+        inactive_threshold: queue.inactive_threshold.filter(|_| !paused),
         rate: estimator.arrival_rate(),
         job_time: estimator.job_time(),
         useful: (queue.is_at_limit && replicas > 0).then_some(Useful::AckPending(replicas)),

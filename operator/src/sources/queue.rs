@@ -1,5 +1,7 @@
 //! The numbers of a consumer that describe its jobs. Pure.
 
+use std::time::Duration;
+
 use api::Time;
 use api::jetstream::consumer::{AckPolicy, ConsumerInfo};
 
@@ -37,6 +39,8 @@ pub struct Queue {
     pub ack_wait: f64,
     /// The consumer's deadline in seconds.
     pub deadline: Option<f64>,
+    /// The consumer is deleted after this time without a pull or a subscriber.
+    pub inactive_threshold: Option<Duration>,
     /// There is no `max_deliver`.
     pub retries_forever: bool,
     /// An upper bound for the messages that have reached `max_deliver` and are still in the stream.
@@ -76,6 +80,9 @@ impl Queue {
                 .and_then(|own| own.backoff.iter().chain([&own.ack_wait]).map(|it| it.duration()).max())
                 .map_or(0.0, |wait| wait.as_secs_f64()),
             deadline: config.map(|own| own.deadline.duration().as_secs_f64()).filter(|own| *own > 0.0),
+            inactive_threshold: config
+                .map(|own| own.inactive_threshold.duration())
+                .filter(|own| !own.is_zero()),
             retries_forever: config.is_some_and(|own| own.max_deliver <= 0),
             exhausted: health.map_or(0, |own| own.exhausted.count).max(info.num_redelivered.unsigned_abs())
                 as f64,

@@ -342,6 +342,7 @@ async fn an_unreadable_source_prevents_scale_down() {
     ask(&world, "$JS.API.CONSUMER.DELETE.ORDERS.workers", Value::Null).await;
     let object = until_condition(&world, "scaler", "MetricsAvailable", "False", "SourceMissing").await;
     assert!(object.status.unwrap().sources[0].error.as_ref().unwrap().contains("no consumer workers"));
+    until_condition(&world, "scaler", "Ready", "False", "Degraded").await;
     stays(&world, 3).await;
 
     // All servers go.

@@ -59,6 +59,7 @@ async fn a_queue_group_scales_up_from_zero_while_a_server_is_down_and_down_once_
     let status = until_condition(&world, "scaler", "ScalingActive", "True", "Hold").await.status.unwrap();
     assert!(status.sources[0].error.as_ref().unwrap().contains("1 of 3 servers"), "{status:?}");
     assert_eq!(replicas(&world).await, 0);
+    until_condition(&world, "scaler", "Ready", "True", "Ready").await;
 
     let mut publisher = Plain::connect(&address(&world).await).await;
     publisher.write("PUB work 1\r\nx\r\n").await;

@@ -11,6 +11,7 @@ mod admission;
 mod argo_cd;
 mod autoscaler;
 mod autoscaler_activation;
+mod autoscaler_floor;
 mod autoscaler_groups;
 mod autoscaler_idle;
 mod autoscaler_lists;

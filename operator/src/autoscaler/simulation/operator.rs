@@ -6,7 +6,7 @@ use kube::api::{ApiResource, GroupVersionKind};
 
 use super::scenario::Scenario;
 use super::world::World;
-use crate::autoscaler::decide::{self, Decision, Known};
+use crate::autoscaler::decide::{self, Absence, Decision, Known};
 use crate::autoscaler::idle::Survey;
 use crate::autoscaler::memory::Memory;
 use crate::autoscaler::plan::Plan;
@@ -40,7 +40,7 @@ impl Operator {
             (&object.spec.sources[0], &mut memory.follow(now, &object.spec.sources)[0].track);
         let sources = vec![match world.read(source) {
             Some(reading) => Known::of(source, track, &reading, current),
-            None => Known::Unknown("no leader".to_owned()),
+            None => Known::Unknown(Absence::Failed, "no leader".to_owned()),
         }];
         let mut decision = decide::decide(&self.plan, now, current, &sources, memory);
         let running = decide::running(&sources);
