@@ -174,7 +174,7 @@ spec:
               deletionPolicy:
                 description: |-
                   Delete or Retain the stream or consumer when this resource is deleted. Defaults to the chart value
-                  defaults.deletionPolicy. preventDelete forces Retain.
+                  defaults.deletionPolicy, but a consumer without it stays with a retained stream. preventDelete forces Retain.
                 enum:
                 - Delete
                 - Retain
@@ -620,6 +620,10 @@ spec:
                 type: object
               streamName:
                 description: Name of the stream.
+                type: string
+              streamOwner:
+                description: Uid of the last resource that managed the stream. If that retains the stream, the consumer stays too.
+                nullable: true
                 type: string
             type: object
         title: Consumer

@@ -61,6 +61,16 @@
 - apiGroups:
   - jetstream.nats.io
   resources:
+  - consumers
+  - keyvalues
+  - objectstores
+  - streams
+  verbs:
+  - create
+  - delete
+- apiGroups:
+  - jetstream.nats.io
+  resources:
   - accounts/status
   - consumers/status
   - keyvalues/status

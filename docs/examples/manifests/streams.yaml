@@ -40,6 +40,8 @@ spec:
     name: demo
   name: events
   subjects: ["events.>"]
+  # Deleting this resource keeps the messages, and applying it again adopts them.
+  deletionPolicy: Retain
   storage: file
   replicas: 3
   maxAge: 1d

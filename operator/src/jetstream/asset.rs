@@ -160,6 +160,12 @@ pub trait Status: Clone + Default + PartialEq + Serialize + DeserializeOwned + S
     }
     /// Sets that sequence.
     fn set_resume_at(&mut self, _: Option<u64>) {}
+    /// The uid of the last resource that managed a consumer's stream.
+    fn stream_owner(&self) -> Option<&str> {
+        None
+    }
+    /// Sets that uid.
+    fn set_stream_owner(&mut self, _: &str) {}
 }
 
 /// An object of one of the kinds.
@@ -418,6 +424,14 @@ impl Status for ConsumerStatus {
 
     fn set_resume_at(&mut self, sequence: Option<u64>) {
         self.resume_at = sequence.map(count);
+    }
+
+    fn stream_owner(&self) -> Option<&str> {
+        self.stream_owner.as_deref()
+    }
+
+    fn set_stream_owner(&mut self, uid: &str) {
+        self.stream_owner = Some(text(uid));
     }
 }
 

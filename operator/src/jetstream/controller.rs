@@ -26,7 +26,7 @@ use super::index::ObjectKey;
 use super::pool::Notification;
 use super::state::State;
 use super::versions::Versions;
-use super::{accounts, reconcile, volume_losses};
+use super::{accounts, reconcile, tombstones, volume_losses};
 use crate::connection::dependency::Dependency;
 use crate::connection::outage;
 use crate::connection::resolver::Key;
@@ -118,6 +118,7 @@ fn watched<K: Object + 'static>(
     state: &Arc<State>,
     kind: &'static str,
     scope: Option<&str>,
+    observe: fn(&State, &K),
 ) -> (Store<DeserializeGuard<K>>, BoxStream<'static, Trigger<DeserializeGuard<K>>>) {
     let (store, writer) = reflector::store();
     let mut versions = Versions::<Identity>::default();
@@ -136,6 +137,9 @@ fn watched<K: Object + 'static>(
                         let identity = Identity::of(kind, &object);
                         if let (Ok(object), Some(other)) = (&object.0, object.managed_fields().first()) {
                             state.disturbed(&identity.key, object, other.manager.as_deref());
+                        }
+                        if let Ok(object) = &object.0 {
+                            observe(&state, object);
                         }
                         let new = versions.shown(identity, &version_of(&object));
                         new.then(|| Ok(ObjectRef::from_obj(&object).into()))
@@ -217,14 +221,16 @@ where
         state.add_dependants(Box::new(move |namespace, name| users_of(&users, namespace, name)));
     };
     let run = |object: Arc<K>, state: Arc<State>| apart(reconcile::reconcile::<K>(object, state));
-    work(&state, (K::KIND, scope), dependants, (run, reconcile::after_error::<K>), stop).await;
+    let observe = |state: &State, object: &K| state.wake(state.tombstones.observe(object));
+    work(&state, (K::KIND, scope), (dependants, observe), (run, reconcile::after_error::<K>), stop).await;
 }
 
-/// Watches the objects of a kind and runs passes over them until `stop` completes. `begin` sees the store before anything is in it.
+/// Watches the objects of a kind and runs passes over them until `stop` completes. `begin` sees the store before anything is in it,
+/// and `observe` each version of an object.
 async fn work<K, F>(
     state: &Arc<State>,
     (kind, scope): (&'static str, Option<String>),
-    begin: impl FnOnce(&Store<DeserializeGuard<K>>),
+    (begin, observe): (impl FnOnce(&Store<DeserializeGuard<K>>), fn(&State, &K)),
     (run, after_error): (
         impl Fn(Arc<K>, Arc<State>) -> BoxFuture<'static, Result<Action, Error>> + Copy + Send + 'static,
         impl Fn(Arc<K>, &Error, Arc<State>) -> Action,
@@ -236,7 +242,7 @@ async fn work<K, F>(
     F::Output: Clone + Send + Sync,
 {
     let receiver = state.register(kind, scope.clone());
-    let (store, requests) = watched::<K>(state, kind, scope.as_deref());
+    let (store, requests) = watched::<K>(state, kind, scope.as_deref(), observe);
     begin(&store);
     let queue = stream::select(requests, wake_ups(receiver)).take_until(stop);
     let config = Config::default().concurrency(CONCURRENCY).debounce(DEBOUNCE);
@@ -255,7 +261,7 @@ async fn work<K, F>(
         .await;
 }
 
-/// Objects of one kind that connect by an Account.
+/// Objects of one kind that connect by an Account. A tombstone does not keep it, so that the next deployment finds it gone.
 fn users_of<K: Asset>(store: &Store<DeserializeGuard<K>>, namespace: &str, name: &str) -> Vec<String> {
     let uses = |object: &&K| {
         let own = object.namespace().unwrap_or_default();
@@ -265,7 +271,7 @@ fn users_of<K: Asset>(store: &Store<DeserializeGuard<K>>, namespace: &str, name:
             let there = if reference.namespace.is_empty() { own.as_str() } else { &reference.namespace };
             !reference.is_nats_account() && reference.name == name && there == namespace
         });
-        by_name || by_reference
+        (by_name || by_reference) && tombstones::origin(*object).is_none()
     };
     let state = store.state();
     state
@@ -282,7 +288,8 @@ where
     F::Output: Clone + Send + Sync,
 {
     let run = |account: Arc<Account>, state: Arc<State>| apart(accounts::reconcile(account, state));
-    work(&state, (accounts::KIND, scope), |_| (), (run, accounts::after_error), stop).await;
+    work(&state, (accounts::KIND, scope), (|_: &Store<_>| (), |_, _| ()), (run, accounts::after_error), stop)
+        .await;
 }
 
 /// Watches what connections are made from. Contents stay at the API server until somebody needs them.

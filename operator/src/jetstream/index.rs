@@ -93,6 +93,14 @@ impl Index {
         inner.entries.insert(object.clone(), entry);
     }
 
+    /// Gives a tombstone the entry of its origin, whose connection may outlast its Secret.
+    pub fn copy(&self, from: &ObjectKey, to: &ObjectKey) {
+        let entry = self.inner.lock().entries.get(from).cloned();
+        if let Some(entry) = entry {
+            self.record(to, entry);
+        }
+    }
+
     /// Drops an object that is gone.
     pub fn forget(&self, object: &ObjectKey) {
         self.inner.lock().forget(object);

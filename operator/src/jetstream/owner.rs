@@ -68,6 +68,14 @@ impl Mark {
         is_here.then_some(Owner { namespace, kind, name, uid })
     }
 
+    /// The uid in the metadata's mark, if that is from this Kubernetes cluster.
+    #[must_use]
+    pub fn uid_here<'a>(&self, metadata: &'a BTreeMap<String, String>) -> Option<&'a str> {
+        let parts: Vec<&str> = metadata.get(OWNER)?.splitn(5, '/').collect();
+        let [cluster, _, _, _, uid] = parts[..] else { return None };
+        (cluster == self.cluster).then_some(uid)
+    }
+
     /// Reads who manages something from its metadata.
     #[must_use]
     pub fn ownership(&self, metadata: &BTreeMap<String, String>) -> Ownership {

@@ -27,7 +27,7 @@ use super::plan::{self, ConsumerFacts, Rules, Step};
 use super::reconciler::{NEXT_STEP, RECREATED, Reconciler, is_converging};
 use super::report::{self, Decision, ReadOnly};
 use super::state::{State, label};
-use super::{recreation, removal, restores};
+use super::{displacement, recreation, removal, restores, tombstones};
 use crate::connection::backup_servers;
 use crate::connection::problem::Problem;
 use crate::error::Error;
@@ -76,6 +76,9 @@ async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
     if object.meta().deletion_timestamp.is_some() {
         return removal::run(&reconciler).await;
     }
+    if tombstones::origin(object).is_some() {
+        return Ok(Action::await_change());
+    }
     let mut status = reconciler.status();
     let Some(mut entered) = state.enter(&reconciler.key, !status.existed()) else {
         return Ok(Action::requeue(CROWDED_PAUSE.mul_f64(rand::random_range(0.5..1.5))));
@@ -94,6 +97,8 @@ async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
         }
     }
     let (mut found, mut account) = (None, None);
+    // Set beforehand, because a tombstone may come or go during the requests.
+    state.tombstones.set_waiting(&reconciler.key, true);
     let result =
         tokio::time::timeout(RECONCILE_DEADLINE, advance(&reconciler, &mut status, &mut found, &mut account))
             .await;
@@ -103,6 +108,9 @@ async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
             format!("the servers took longer than {} s", RECONCILE_DEADLINE.as_secs()),
         ))
     });
+    if !result.as_ref().is_err_and(|problem| matches!(problem.reason(), Reason::Refused | Reason::Deleting)) {
+        state.tombstones.set_waiting(&reconciler.key, false);
+    }
     match result {
         Err(Problem::Operator(error @ Error::Stopped(_))) => Err(error),
         Err(Problem::Outdated) => Ok(Action::requeue(NEXT_STEP)),
@@ -137,6 +145,7 @@ async fn advance<K: Asset>(
     let desired = reconciler.object.desired()?;
     let target = reconciler.target()?;
     let (shared, timeout) = reconciler.connect(&target).await?;
+    displacement::await_namesake(reconciler, &target)?;
     let js = shared.js(timeout, &reconciler.state.context.metrics);
     let site = Site { shared: &shared, js };
     let account = account.insert(shared.account(&js).await?);
@@ -176,6 +185,9 @@ async fn compare<K: Asset>(
                 (&mut *found, &mut *status),
             ))
             .await?;
+            if !reconciler.read_only.any() {
+                Box::pin(displacement::take_subjects(reconciler, site, config)).await?;
+            }
             advance_stream(reconciler, site, (target, config), (found, status)).await
         }
         Desired::Consumer(consumer) => {
@@ -184,6 +196,20 @@ async fn compare<K: Asset>(
                 let text = format!("waiting for stream `{}` to be created", target.stream);
                 Problem::transient(Reason::StreamNotFound, text)
             })?;
+            let mark = reconciler.mark().await?;
+            let owner = mark.and_then(|mark| mark.uid_here(&stream.config.metadata));
+            if let Some(uid) = owner {
+                status.set_stream_owner(uid);
+            }
+            if !reconciler.read_only.any() {
+                Box::pin(displacement::prepare_consumer(
+                    reconciler,
+                    site,
+                    (target, &consumer.config),
+                    (stream, owner),
+                ))
+                .await?;
+            }
             *found = fetch(target).await?;
             let completed = consumer.complete(&stream.config, &account.limits)?;
             let goal = ConsumerGoal { asked: consumer, completed: &completed, stream: &stream.config };

@@ -8,24 +8,26 @@ use std::time::{Duration, Instant};
 
 use api::jetstream::account::AccountStats;
 use crd::conditions::{ConditionType, Finding, Reason};
+use crd::jetstream::FIELD_MANAGER;
 use crd::jetstream::options::{DeletionProtection, DriftPolicy, Mode};
-use crd::jetstream::{Consumer, FIELD_MANAGER, KeyValue, ObjectStore, Stream};
 use crd::{annotation, conditions};
+use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::Timestamp;
-use kube::core::DeserializeGuard;
 use kube::runtime::controller::Action;
 use kube::runtime::events::Event;
-use kube::{Api, Resource, ResourceExt};
+use kube::{Api, ResourceExt};
 
 use super::asset::{Asset, Found, Status, Target};
+use super::holder::{self, Holder};
 use super::index::{Entry, ObjectKey};
 use super::maintenance;
-use super::owner::{Mark, Owner};
+use super::owner::Mark;
 use super::plan::Rules;
 use super::pool::Shared;
 use super::report::{self, Decision, Outcome, ReadOnly};
 use super::state::{State, label};
+use super::tombstones::{self, Origin};
 use crate::connection::dependency::Dependency;
 use crate::connection::problem::Problem;
 use crate::connection::resolver::Key;
@@ -136,59 +138,44 @@ impl<K: Asset> Reconciler<'_, K> {
         if !self.state.context.settings.owner_mark {
             return Ok(None);
         }
+        let own = Origin { name: &self.key.name, uid: &self.uid };
+        let Origin { name, uid } = tombstones::origin(self.object).unwrap_or(own);
         Ok(Some(Mark {
             cluster: self.state.cluster_id().await?.to_owned(),
             namespace: self.key.namespace.clone(),
             kind: K::KIND,
-            name: self.key.name.clone(),
-            uid: self.uid.clone(),
+            name: name.to_owned(),
+            uid: uid.to_owned(),
         }))
     }
 
     /// Whether the resource named in the stream's owner mark is gone, or declares another stream, of which this one is a
-    /// copy. The uid must match, so a forged mark reveals nothing about other namespaces. An owner that cannot be read
-    /// counts as existing. One that is being deleted is triggered, because it may be waiting for this resource.
+    /// copy. An owner that cannot be read counts as existing. One that is being deleted is triggered, because it may be
+    /// waiting for this resource.
     pub(super) async fn is_abandoned(&self, mark: &Mark, found: &Found) -> Result<bool, Problem> {
         let Some(owner) = found.metadata().and_then(|metadata| mark.other_here(metadata)) else {
             return Ok(false);
         };
-        match owner.kind {
-            Stream::KIND => self.is_abandoned_by::<Stream>(owner).await,
-            Consumer::KIND => self.is_abandoned_by::<Consumer>(owner).await,
-            KeyValue::KIND => self.is_abandoned_by::<KeyValue>(owner).await,
-            ObjectStore::KIND => self.is_abandoned_by::<ObjectStore>(owner).await,
-            _ => Ok(false),
+        let holder = match holder::find(&self.state.context, owner).await? {
+            Holder::Gone => return Ok(true),
+            Holder::Unknown => return Ok(false),
+            Holder::Present(holder) => holder,
+        };
+        if holder.target.is_some() && holder.target != self.object.target() {
+            return Ok(true);
         }
+        if holder.is_deleted {
+            self.state.remember(&holder.uid, |memory| memory.claimed = Some(Timestamp::now()));
+            self.state.wake([holder.key]);
+        }
+        Ok(false)
     }
 
-    async fn is_abandoned_by<O: Asset>(&self, owner: Owner<'_>) -> Result<bool, Problem> {
-        let api: Api<DeserializeGuard<O>> =
-            Api::namespaced(self.state.context.client.clone(), owner.namespace);
-        let live = match api.get_opt(owner.name).await {
-            Err(kube::Error::Api(status)) if status.code == 403 => return Ok(false),
-            live => live?,
-        };
-        let Some(live) = live.filter(|live| live.uid().as_deref() == Some(owner.uid)) else {
-            return Ok(true);
-        };
-        let declared = live.0.as_ref().ok().and_then(O::target);
-        if declared.is_some() && declared != self.object.target() {
-            return Ok(true);
-        }
-        if live.meta().deletion_timestamp.is_none() {
-            return Ok(false);
-        }
-        // Another controller's finalizer may keep the resource for longer.
-        if !live.finalizers().iter().any(|it| it == O::FINALIZER) {
-            return Ok(true);
-        }
-        self.state.remember(owner.uid, |memory| memory.claimed = Some(Timestamp::now()));
-        self.state.wake([ObjectKey {
-            kind: O::KIND,
-            namespace: owner.namespace.to_owned(),
-            name: owner.name.to_owned(),
-        }]);
-        Ok(false)
+    /// Whether the resource's namespace is being deleted.
+    pub(super) async fn is_namespace_ending(&self) -> Result<bool, Error> {
+        let api: Api<Namespace> = Api::all(self.state.context.client.clone());
+        let found = api.get_metadata_opt(&self.key.namespace).await?;
+        Ok(found.is_none_or(|namespace| namespace.metadata.deletion_timestamp.is_some()))
     }
 
     /// The policies and history that the plan must respect.
@@ -359,7 +346,8 @@ impl<K: Asset> Reconciler<'_, K> {
         }
         let important = before.report() != status.report()
             || before.existed() != status.existed()
-            || before.resume_at() != status.resume_at();
+            || before.resume_at() != status.resume_at()
+            || before.stream_owner() != status.stream_owner();
         if !important
             && !self.state.may_write_numbers(
                 before.consumers() != status.consumers() || before.leader() != status.leader(),

@@ -1,7 +1,7 @@
 //! The finalizer: deletes, retains or hands over the stream or consumer of a deleted resource.
 //!
-//! A tool may prune a renamed resource before it applies the new one. The finalizer of its resources therefore stays
-//! for a while, which also keeps a resource of the same name from being created before the data is gone.
+//! A tool may prune a renamed resource before it applies the new one. The data of its resources therefore stays for a
+//! while, under the finalizer of a [tombstone](tombstones).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,20 +12,21 @@ use crd::conditions::Reason;
 use crd::jetstream::FIELD_MANAGER;
 use crd::jetstream::metadata::OWNER;
 use crd::jetstream::options::{AccountRef, DeletionPolicy, DeletionProtection};
-use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::jiff::Timestamp;
+use kube::ResourceExt;
 use kube::runtime::controller::Action;
 use kube::runtime::events::EventType;
-use kube::{Api, ResourceExt};
 use serde_json::Value;
 
 use super::asset::{Asset, Status, Target};
+use super::index::ObjectKey;
 use super::plan::{self, DeletionRules, Removal};
 use super::pool::Shared;
 use super::reconciler::Reconciler;
-use super::report;
+use super::retained_stream::{self, COMMAND_GAP, Verdict};
 use super::state::label;
 use super::successor::{self, Successor};
+use super::{report, tombstones};
 use crate::connection::jetstream::Js;
 use crate::connection::problem::Problem;
 use crate::error::Error;
@@ -73,6 +74,9 @@ pub async fn run<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<Action, Err
             Reason::Paused,
             "deletion is blocked by the paused or dry-run annotation",
         ))
+    } else if let Some(name) = Box::pin(leave_tombstone(reconciler)).await? {
+        let note = format!("{} `{name}` keeps the data for the rename window, and then deletes it", K::KIND);
+        End::Released(EventType::Normal, "Deleting", note)
     } else {
         match Box::pin(end(reconciler)).await {
             Ok(end) => end,
@@ -98,8 +102,8 @@ pub async fn run<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<Action, Err
         }
         End::Kept(until, pause, what) => {
             let text = format!(
-                "{what} is kept until {until:.0}, in case a renamed resource takes it over: to delete it now, annotate \
-                 this resource with {}: {}",
+                "{what} is kept until {until:.0}, in case the rest of the deployment needs it: to keep it, set this \
+                 resource's deletionPolicy to Retain; to delete it now, annotate this resource with {}: {}",
                 annotation::DELETION_OVERRIDE,
                 reconciler.key.name
             );
@@ -113,6 +117,22 @@ pub async fn run<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<Action, Err
             wait(reconciler, &if in_the_way { problem.and(hint) } else { problem }).await
         }
     }
+}
+
+/// Passes the wait for a successor on to a tombstone, and returns its name. A protected resource stays, because blocking is its purpose.
+async fn leave_tombstone<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<Option<String>, Error> {
+    let (object, state, status) = (reconciler.object, reconciler.state, reconciler.status());
+    let is_due = renames::successor_deadline(&state.context.settings, object).is_some()
+        && tombstones::origin(object).is_none()
+        && status.managed()
+        && !is_retained(reconciler)
+        && object.options().deletion_protection != DeletionProtection::NonEmpty;
+    if !is_due || !tombstones::create(&state.context, object, &status).await? {
+        return Ok(None);
+    }
+    let key = ObjectKey { name: tombstones::name_for(&reconciler.key.name), ..reconciler.key.clone() };
+    state.index.copy(&reconciler.key, &key);
+    Ok(Some(key.name))
 }
 
 /// Removes the finalizer, and publishes an event.
@@ -141,8 +161,10 @@ async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
         ));
     };
     let (shared, timeout, mut missing) = connect(reconciler, &target).await?;
-    let kept_until = renames::successor_deadline(&reconciler.state.context.settings, reconciler.object)
-        .filter(|until| reconciler.now < *until);
+    let is_displaced = reconciler.state.memory(&reconciler.uid).is_displaced;
+    let is_ahead = |until: &Timestamp| reconciler.now < *until && !is_displaced;
+    let mut kept_until =
+        renames::successor_deadline(&reconciler.state.context.settings, reconciler.object).filter(is_ahead);
     // The servers of a deleted NatsCluster stop before the wait would end.
     if kept_until.is_some()
         && let Some(problem) = missing.take_if(|problem| problem.reason() == Reason::ClusterMissing)
@@ -177,6 +199,23 @@ async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
         if let Some(successor) = successor::find(reconciler, &target, found).await? {
             // The owner mark stays: the successor adopts a stream whose owner is gone.
             return Ok(End::HandedOver(successor, what));
+        }
+        match if overridden {
+            Verdict::Goes
+        } else {
+            retained_stream::judge(reconciler, &js, &target).await?
+        } {
+            Verdict::Stays => {
+                let note = format!(
+                    "{what} stays on the server, because its stream outlives its own resource: deletionPolicy Delete would delete it"
+                );
+                return Ok(End::Released(EventType::Normal, "Retained", note));
+            }
+            Verdict::MayStay => {
+                kept_until =
+                    kept_until.max(renames::after_deletion(reconciler.object, COMMAND_GAP).filter(is_ahead));
+            }
+            Verdict::Goes => {}
         }
         if let Some(until) = kept_until {
             return Ok(End::Kept(until, pause, what));
@@ -311,7 +350,7 @@ async fn give_up<K: Asset>(reconciler: &Reconciler<'_, K>, problem: Problem) -> 
             return release(format!("the NatsAccount no longer exists: {problem}"));
         }
         Some(Reason::SecretMissing | Reason::ConfigMapMissing | Reason::AccountMissing)
-            if namespace_is_ending(reconciler).await? =>
+            if reconciler.is_namespace_ending().await? =>
         {
             return release(format!(
                 "the credentials were deleted with the namespace, so the server was left unchanged: {problem}"
@@ -326,21 +365,13 @@ async fn give_up<K: Asset>(reconciler: &Reconciler<'_, K>, problem: Problem) -> 
         return release(format!("the server was left unchanged, including the owner metadata: {problem}"));
     }
     let impatient = !patience.is_zero() && waited >= patience;
-    if impatient || (waited >= NAMESPACE_PATIENCE && namespace_is_ending(reconciler).await?) {
+    if impatient || (waited >= NAMESPACE_PATIENCE && reconciler.is_namespace_ending().await?) {
         return release(format!(
             "gave up after {} s and left the server unchanged: {problem}",
             waited.as_secs()
         ));
     }
     Ok(End::Waits(problem))
-}
-
-async fn namespace_is_ending<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<bool, Error> {
-    let api: Api<Namespace> = Api::all(reconciler.state.context.client.clone());
-    match api.get_metadata_opt(&reconciler.key.namespace).await {
-        Ok(found) => Ok(found.is_none_or(|namespace| namespace.metadata.deletion_timestamp.is_some())),
-        Err(error) => Err(error.into()),
-    }
 }
 
 /// Reports why the deletion waits.

@@ -24,6 +24,7 @@ use super::compare::Change;
 use super::declarations::Declarations;
 use super::index::{Index, ObjectKey};
 use super::pool::{Notification, Pool};
+use super::tombstones::{Tombstone, Tombstones};
 use super::volume_losses::VolumeLosses;
 use crate::connection::dependency::Dependency;
 use crate::connection::problem::Problem;
@@ -66,6 +67,8 @@ pub struct Memory {
     pub kept_for: String,
     /// When another resource last asked for the stream or consumer of this deleted one.
     pub claimed: Option<Timestamp>,
+    /// A declared resource needs this tombstone's name or filter, so it waits for no successor.
+    pub is_displaced: bool,
     /// Another field manager that wrote the status.
     other: Option<String>,
 }
@@ -104,6 +107,7 @@ pub struct State {
     pub(super) volume_losses: VolumeLosses,
     /// The names that live resources declare.
     pub(super) declarations: Declarations,
+    pub(super) tombstones: Tombstones,
     recorder: Recorder,
     resolved: Mutex<HashMap<[u8; 32], (Instant, Connection)>>,
     memories: Mutex<HashMap<String, Memory>>,
@@ -260,6 +264,7 @@ impl State {
             index,
             volume_losses: VolumeLosses::default(),
             declarations: Declarations::default(),
+            tombstones: Tombstones::default(),
             resolved: Mutex::default(),
             memories: Mutex::default(),
             wakers: Mutex::default(),
@@ -305,6 +310,14 @@ impl State {
                 let _ = waker.sender.try_send(object);
             }
         }
+    }
+
+    /// Ends a tombstone's wait for a successor.
+    pub(super) fn displace(&self, tombstone: &Tombstone) {
+        self.remember(&tombstone.uid, |memory| {
+            (memory.claimed, memory.is_displaced) = (Some(Timestamp::now()), true)
+        });
+        self.wake([tombstone.key.clone()]);
     }
 
     /// Handles the change of a dependency.
@@ -451,6 +464,7 @@ impl State {
     pub fn forget(&self, object: &ObjectKey, uid: &str) {
         self.memories.lock().remove(uid);
         self.index.forget(object);
+        self.wake(self.tombstones.forget(object));
         let place = (object.kind, object.namespace.clone());
         let mut entered = self.entered.lock();
         if let Some(places) = entered.get_mut(&place) {

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crd::jetstream::metadata::OWNER;
-use crd::jetstream::options::AssetOptions;
+use crd::jetstream::options::{AssetOptions, DeletionPolicy};
 use futures::future::join_all;
 use k8s_openapi::jiff::SignedDuration;
 
@@ -15,6 +15,7 @@ use super::declarations::Declaration;
 use super::index::ObjectKey;
 use super::reconciler::Reconciler;
 use super::state::State;
+use super::tombstones;
 use crate::connection::dependency::Dependency;
 use crate::connection::problem::Problem;
 use crate::kubernetes::renames;
@@ -43,10 +44,16 @@ pub(super) async fn find<K: Asset>(
     // A successor may have been applied just before it claimed the stream, or just before the deadline.
     let since = deadline.filter(|at| *at <= reconciler.now).max(state.memory(&reconciler.uid).claimed);
     let mut candidates = state.declarations.of(&state.context, target, (&reconciler.uid, since)).await?;
-    // A Ready resource has a stream of its own, if this one is marked as ours.
-    if reconciler.mark().await?.is_some_and(|mark| owner(found) == Some(&mark.to_string())) {
-        candidates.retain(|candidate| !candidate.is_ready);
-    }
+    let is_ours = reconciler.mark().await?.is_some_and(|mark| owner(found) == Some(&mark.to_string()));
+    let origin = tombstones::origin(reconciler.object)
+        .map(|origin| ObjectKey { name: origin.name.to_owned(), ..reconciler.key.clone() });
+    let default = state.context.settings.default_deletion_policy;
+    candidates.retain(|candidate| match Some(&candidate.key) == origin.as_ref() {
+        // A new resource of the same name starts empty, unless it retains its data.
+        true => candidate.is_managed || candidate.options.deletion(default) == DeletionPolicy::Retain,
+        // A Ready resource has a stream of its own, if this one is marked as ours.
+        false => !(is_ours && candidate.is_ready),
+    });
     if candidates.is_empty() {
         return Ok(None);
     }

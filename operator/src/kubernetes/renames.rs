@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crd::annotation::DELETION_OVERRIDE;
+use crd::annotation::{DELETION_OVERRIDE, TOMBSTONE_OF};
 use crd::conditions::{self, ConditionType, Finding, Reason, Status, finding};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::Timestamp;
@@ -45,7 +45,7 @@ const PRECISION: Duration = Duration::from_secs(1);
 /// The longest expected gap between two steps of the tool that manages a resource; zero without a tool.
 fn window(settings: &Settings, object: &impl ResourceExt) -> Duration {
     let has = |key: &&str| object.labels().contains_key(*key) || object.annotations().contains_key(*key);
-    if TOOL_KEYS.iter().any(has) { settings.rename_window } else { Duration::ZERO }
+    if TOOL_KEYS.iter().any(has) || has(&TOMBSTONE_OF) { settings.rename_window } else { Duration::ZERO }
 }
 
 /// The end of a wait that began in the second `since`; `None` for a wait of no length.
@@ -59,7 +59,13 @@ pub fn successor_deadline(settings: &Settings, object: &impl ResourceExt) -> Opt
     if object.annotations().get(DELETION_OVERRIDE) == Some(&object.name_any()) {
         return None;
     }
-    end(object.meta().deletion_timestamp.as_ref()?.0, window(settings, object))
+    after_deletion(object, window(settings, object))
+}
+
+/// The end of a wait that began with the deletion of a resource.
+#[must_use]
+pub fn after_deletion(object: &impl ResourceExt, length: Duration) -> Option<Timestamp> {
+    end(object.meta().deletion_timestamp.as_ref()?.0, length)
 }
 
 /// Turns `Stalled` false while the rest of a deployment may still clear its cause. Returns when that ends.

@@ -1,10 +1,11 @@
 //! An application's chart under Helm 4, which waits through kstatus as Flux does.
 
-use ::crd::jetstream::Stream;
+use ::crd::jetstream::{Consumer, Stream};
 use ::crd::{NatsUser, conditions};
 use serde_json::json;
 use tempfile::TempDir;
 
+use crate::jetstream::{consumer, stream, until_ready};
 use crate::replication::{assert_message_is_kept, publish, servers};
 use crate::support::shell::Shell;
 use crate::support::tools::helm4;
@@ -72,4 +73,61 @@ async fn helm_waits_until_resources_are_ready_and_a_rename_and_its_rollback_succ
     deploy(&upgrade("second"), "second").await;
     deploy("rollback shop", "first").await;
     assert_message_is_kept(&world).await;
+}
+
+/// A stream on the subject `orders` and its consumer, which the value `stream` names, or else nothing.
+fn stream_chart() -> TempDir {
+    let folder = TempDir::new().unwrap();
+    std::fs::write(folder.path().join("Chart.yaml"), "apiVersion: v2\nname: shop\nversion: 1.0.0\n").unwrap();
+    std::fs::create_dir(folder.path().join("templates")).unwrap();
+    let name = "{{ .Values.stream }}";
+    let fields =
+        json!({ "subjects": ["orders"], "retention": "interest", "deletionPolicy": "{{ .Values.policy }}" });
+    for (kind, spec) in [("Stream", stream(name, fields)), ("Consumer", consumer(name, "c", json!({})))] {
+        let version = "jetstream.nats.io/v1beta2";
+        let object =
+            json!({ "apiVersion": version, "kind": kind, "metadata": { "name": name }, "spec": spec });
+        let text =
+            format!("{{{{ if .Values.stream }}}}\n{}{{{{ end }}}}", serde_yaml::to_string(&object).unwrap());
+        std::fs::write(folder.path().join(format!("templates/{kind}.yaml")), text).unwrap();
+    }
+    folder
+}
+
+#[tokio::test]
+async fn a_rollback_or_reinstall_returns_the_resources_and_a_replacement_gets_the_subjects() {
+    let Some(program) = helm4() else { return };
+    for policy in ["Retain", "Delete"] {
+        let (world, broker) = crate::jetstream::world().await;
+        let (shell, chart, person) =
+            (Shell::new(&apiserver::kubeconfig()), stream_chart(), broker.person("a"));
+        let helm = async |command: &str| {
+            let options = format!("--namespace {} --wait --timeout {}s", world.namespace, PATIENCE.as_secs());
+            shell.run(&program, &format!("{command} {options}"), "").await.unwrap();
+        };
+        let upgrade = |name| {
+            let values = format!("--set policy={policy} --set stream={name}");
+            format!("upgrade --install shop {} --disable-openapi-validation {values}", chart.path().display())
+        };
+        let messages = async |name| person.js().stream(name).await.unwrap().unwrap().state.messages;
+        helm(&upgrade("first")).await;
+        for (number, commands) in
+            [[upgrade(""), "rollback shop".to_owned()], ["uninstall shop".to_owned(), upgrade("first")]]
+                .into_iter()
+                .enumerate()
+        {
+            person.publish("orders").await;
+            for command in commands {
+                helm(&command).await;
+            }
+            until_ready::<Stream>(&world, "first").await;
+            until_ready::<Consumer>(&world, "first").await;
+            assert_eq!(messages("first").await, if policy == "Retain" { number as u64 + 1 } else { 0 });
+        }
+        if policy == "Delete" {
+            helm(&upgrade("second")).await;
+            person.publish("orders").await;
+            assert_eq!((messages("first").await, messages("second").await), (0, 1));
+        }
+    }
 }

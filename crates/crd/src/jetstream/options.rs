@@ -57,7 +57,7 @@ pub struct AssetOptions {
     #[serde(default)]
     pub prevent_update: bool,
     /// Delete or Retain the stream or consumer when this resource is deleted. Defaults to the chart value
-    /// defaults.deletionPolicy. preventDelete forces Retain.
+    /// defaults.deletionPolicy, but a consumer without it stays with a retained stream. preventDelete forces Retain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deletion_policy: Option<DeletionPolicy>,
     /// NonEmpty blocks deletion while a stream has messages or a consumer has pending messages.
@@ -171,7 +171,7 @@ macro_rules! choice {
 
 choice! {
     /// Delete or Retain the stream or consumer when this resource is deleted. Defaults to the chart value
-    /// defaults.deletionPolicy. preventDelete forces Retain.
+    /// defaults.deletionPolicy, but a consumer without it stays with a retained stream. preventDelete forces Retain.
     DeletionPolicy {
         /// It is deleted.
         Delete,

@@ -238,6 +238,9 @@ pub struct ConsumerStatus {
     /// Sequence at which the consumer resumes after being recreated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resume_at: Option<i64>,
+    /// Uid of the last resource that managed the stream. If that retains the stream, the consumer stays too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stream_owner: Option<String>,
 }
 
 /// Delivery statistics.

@@ -13,6 +13,7 @@ mod renames;
 mod restart;
 mod scale;
 mod security;
+mod tombstones;
 
 use ::crd::conditions;
 use ::crd::jetstream::Account;

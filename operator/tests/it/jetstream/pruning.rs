@@ -7,7 +7,7 @@ use ::crd::annotation::DELETION_OVERRIDE;
 use ::crd::jetstream::{Consumer, KeyValue, ObjectStore, Stream};
 use ::crd::{NatsAccount, NatsBackup, NatsCluster, NatsRestore};
 use k8s_openapi::api::core::v1::Secret;
-use kube::api::DeleteParams;
+use kube::api::{DeleteParams, Patch, PatchParams};
 use operator::context::Context;
 use operator::jetstream::asset::Asset;
 use operator::kubernetes::writer::Object;
@@ -26,16 +26,16 @@ use crate::support::world::{World, settings};
 use crate::support::{apiserver, until};
 
 /// A window that no test waits out.
-const LONG: Duration = Duration::from_secs(3600);
-const SHORT: Duration = Duration::from_secs(3);
+pub(super) const LONG: Duration = Duration::from_secs(3600);
+pub(super) const SHORT: Duration = Duration::from_secs(3);
 
-async fn start_operator(world: &mut World, rename_window: Duration) {
+pub(super) async fn start_operator(world: &mut World, rename_window: Duration) {
     let settings = Settings { rename_window, ..settings(&world.namespace) };
     let client = apiserver::operator().await;
     world.run_operator(Arc::new(Context::new(client, settings, Metrics::new().unwrap(), None)));
 }
 
-async fn world(rename_window: Duration) -> (World, Broker) {
+pub(super) async fn world(rename_window: Duration) -> (World, Broker) {
     let (mut world, broker) = (World::empty().await, Broker::start().await);
     account(&world, "main", &broker).await;
     start_operator(&mut world, rename_window).await;
@@ -43,17 +43,21 @@ async fn world(rename_window: Duration) -> (World, Broker) {
 }
 
 /// Applies a resource as Argo CD does.
-async fn sync<K: Object>(world: &World, name: &str, spec: &Value) {
+pub(super) async fn sync<K: Object>(world: &World, name: &str, spec: &Value) {
     let tracked = json!({ "argocd.argoproj.io/tracking-id": "shop" });
     apply_with::<K>(world, name, spec.clone(), tracked).await.unwrap();
 }
 
-async fn prune<K: Object>(world: &World, name: &str) {
+pub(super) async fn prune<K: Object>(world: &World, name: &str) {
     world.api::<K>().delete(name, &DeleteParams::default()).await.unwrap();
 }
 
+async fn patch(world: &World, stream: &str, change: Value) {
+    world.api::<Stream>().patch(stream, &PatchParams::default(), &Patch::Merge(change)).await.unwrap();
+}
+
 /// Every turn of `Stalled` to true has an event with its reason.
-async fn assert_never_stalled(world: &World, names: &[&str]) {
+pub(super) async fn assert_never_stalled(world: &World, names: &[&str]) {
     let stalls = ["OwnedByOther", "Protected", "Conflict", "Refused", "AccountMissing"];
     for name in names {
         let reasons = event_reasons(world, name).await;
@@ -61,7 +65,7 @@ async fn assert_never_stalled(world: &World, names: &[&str]) {
     }
 }
 
-async fn messages(person: &Person, name: &str) -> Option<u64> {
+pub(super) async fn messages(person: &Person, name: &str) -> Option<u64> {
     person.js().stream(name).await.unwrap().map(|info| info.state.messages)
 }
 
@@ -69,10 +73,10 @@ async fn messages(person: &Person, name: &str) -> Option<u64> {
 async fn rename_twice<K: Asset>(world: &World, person: &Person, spec: &Value) {
     sync::<K>(world, "first", spec).await;
     let before = created(person, &until_ready::<K>(world, "first").await).await;
-    prune::<K>(world, "first").await;
-    until_says::<K>(world, "first", ("Ready", "False", "Deleting")).await;
+    delete::<K>(world, "first").await;
+    until_says::<K>(world, "first.deleted", ("Ready", "False", "Deleting")).await;
     sync::<K>(world, "second", spec).await;
-    until_gone::<K>(world, "first").await;
+    until_gone::<K>(world, "first.deleted").await;
     until_ready::<K>(world, "second").await;
 
     sync::<K>(world, "third", spec).await;
@@ -121,13 +125,13 @@ async fn a_resource_without_a_tool_or_with_the_override_is_deleted_at_once() {
     delete::<Stream>(&world, "manual").await;
     assert_eq!(messages(&person, "manual").await, None);
 
-    prune::<Stream>(&world, "s").await;
-    let kept: Stream = until_says(&world, "s", ("Ready", "False", "Deleting")).await;
-    assert!(message(&kept, "Ready").contains(&format!("{DELETION_OVERRIDE}: s")));
+    delete::<Stream>(&world, "s").await;
+    let kept: Stream = until_says(&world, "s.deleted", ("Ready", "False", "Deleting")).await;
+    assert!(message(&kept, "Ready").contains(&format!("{DELETION_OVERRIDE}: s.deleted")));
     assert_eq!(messages(&person, "s").await, Some(0));
-    let now = json!({ "argocd.argoproj.io/tracking-id": "shop", DELETION_OVERRIDE: "s" });
-    apply_with::<Stream>(&world, "s", stream("s", json!({})), now).await.unwrap();
-    until_gone::<Stream>(&world, "s").await;
+    patch(&world, "s.deleted", json!({ "metadata": { "annotations": { DELETION_OVERRIDE: "s.deleted" } } }))
+        .await;
+    until_gone::<Stream>(&world, "s.deleted").await;
     assert_eq!(messages(&person, "s").await, None);
 }
 
@@ -138,11 +142,14 @@ async fn retain_undoes_a_prune_during_the_window() {
     sync::<Stream>(&world, "s", &declared).await;
     until_ready::<Stream>(&world, "s").await;
     person.publish("s.a").await;
-    prune::<Stream>(&world, "s").await;
-    until_says::<Stream>(&world, "s", ("Ready", "False", "Deleting")).await;
-    sync::<Stream>(&world, "s", &stream("s", json!({ "deletionPolicy": "Retain" }))).await;
-    until_gone::<Stream>(&world, "s").await;
+    delete::<Stream>(&world, "s").await;
+    patch(&world, "s.deleted", json!({ "spec": { "deletionPolicy": "Retain" } })).await;
+    until_gone::<Stream>(&world, "s.deleted").await;
     sync::<Stream>(&world, "s", &declared).await;
+    until_ready::<Stream>(&world, "s").await;
+
+    delete::<Stream>(&world, "s").await;
+    sync::<Stream>(&world, "s", &stream("s", json!({ "deletionPolicy": "Retain" }))).await;
     until_ready::<Stream>(&world, "s").await;
     assert_eq!(messages(&person, "s").await, Some(1));
 }
@@ -158,6 +165,7 @@ async fn without_a_successor_the_data_goes_after_the_window_and_the_same_name_st
         person.publish("s.a").await;
         let started = Instant::now();
         delete::<Stream>(&world, "s").await;
+        until_gone::<Stream>(&world, "s.deleted").await;
         assert!(started.elapsed() >= SHORT, "{:?}", started.elapsed());
         assert_eq!(messages(&person, "s").await, None);
     }
@@ -176,17 +184,21 @@ async fn the_uninstall_hook_outwaits_a_release_that_took_its_credentials_along()
 }
 
 #[tokio::test]
-async fn a_stream_waits_for_the_subjects_of_a_pruned_one_without_stalling() {
-    let (mut world, _broker) = world(LONG).await;
+async fn a_stream_that_may_not_take_the_subjects_of_a_pruned_one_waits_without_stalling() {
+    let (mut world, broker) = (World::empty().await, Broker::denying("$JS.API.STREAM.UPDATE.old").await);
+    account(&world, "main", &broker).await;
+    start_operator(&mut world, LONG).await;
     sync::<Stream>(&world, "old", &stream("old", json!({}))).await;
     until_ready::<Stream>(&world, "old").await;
-    prune::<Stream>(&world, "old").await;
+    delete::<Stream>(&world, "old").await;
     sync::<Stream>(&world, "new", &stream("new", json!({ "subjects": ["old.>"] }))).await;
     until_says::<Stream>(&world, "new", ("Reconciled", "False", "Refused")).await;
-    // This ends the wait without a trigger for the new resource.
-    apply_with::<Stream>(&world, "old", stream("old", json!({})), json!({ DELETION_OVERRIDE: "old" }))
-        .await
-        .unwrap();
+    patch(
+        &world,
+        "old.deleted",
+        json!({ "metadata": { "annotations": { DELETION_OVERRIDE: "old.deleted" } } }),
+    )
+    .await;
     until_ready::<Stream>(&world, "new").await;
     assert_never_stalled(&world, &["new"]).await;
 
@@ -246,6 +258,7 @@ async fn a_nats_account_keeps_its_memory_stream_in_either_order_and_a_deleted_cl
     prune_both("d").await;
     delete::<::crd::NatsCluster>(&world, "demo").await;
     until_gone::<Stream>(&world, "d").await;
+    until_gone::<Stream>(&world, "d.deleted").await;
     until_gone::<NatsAccount>(&world, "d").await;
 }
 

@@ -200,7 +200,7 @@ spec:
               deletionPolicy:
                 description: |-
                   Delete or Retain the stream or consumer when this resource is deleted. Defaults to the chart value
-                  defaults.deletionPolicy. preventDelete forces Retain.
+                  defaults.deletionPolicy, but a consumer without it stays with a retained stream. preventDelete forces Retain.
                 enum:
                 - Delete
                 - Retain
