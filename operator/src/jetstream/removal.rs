@@ -203,7 +203,7 @@ async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
         match if overridden {
             Verdict::Goes
         } else {
-            retained_stream::judge(reconciler, &js, &target).await?
+            retained_stream::judge(reconciler, &js, &target, kept_until.is_none()).await?
         } {
             Verdict::Stays => {
                 let note = format!(

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use crd::conditions::Reason;
 use crd::jetstream::metadata::OWNER;
 
 use super::asset::{Asset, Status, Target};
@@ -24,10 +25,13 @@ pub(super) enum Verdict {
     Stays,
 }
 
+/// `is_final` says that the consumer would be deleted now. That removes messages of an interest stream, so it waits while
+/// the stream's own tombstone does.
 pub(super) async fn judge<K: Asset>(
     reconciler: &Reconciler<'_, K>,
     js: &Js<'_>,
     target: &Target,
+    is_final: bool,
 ) -> Result<Verdict, Problem> {
     let is_asked = target.consumer.is_some() && reconciler.object.options().deletion_policy.is_none();
     let Some(mark) = reconciler.mark().await?.filter(|_| is_asked) else { return Ok(Verdict::Goes) };
@@ -44,7 +48,8 @@ pub(super) async fn judge<K: Asset>(
         return Ok(if was_retained { Verdict::Stays } else { Verdict::Goes });
     };
     Ok(match holder::find(&reconciler.state.context, owner).await? {
-        Holder::Gone => Verdict::Stays,
+        // A renamed resource may be about to adopt the stream.
+        Holder::Gone if is_final => Verdict::Stays,
         Holder::Present(holder)
             if holder.keeps_data && holder.target == Some(Target::new(&target.stream, None)) =>
         {
@@ -54,6 +59,10 @@ pub(super) async fn judge<K: Asset>(
                 holder.is_deleted || is_replaced || is_beside && reconciler.is_namespace_ending().await?;
             if has_gone { Verdict::Stays } else { Verdict::MayStay }
         }
-        Holder::Present(_) | Holder::Unknown => Verdict::Goes,
+        Holder::Present(holder) if is_final && holder.uid != owner.uid => {
+            let text = format!("waiting until stream `{}` is deleted or adopted", target.stream);
+            return Err(Problem::transient(Reason::Deleting, text));
+        }
+        Holder::Gone | Holder::Present(_) | Holder::Unknown => Verdict::Goes,
     })
 }

@@ -167,6 +167,25 @@ async fn a_consumer_stays_only_with_a_stream_that_outlives_its_resource() {
 }
 
 #[tokio::test]
+async fn a_stream_that_returns_with_retain_keeps_a_consumer_that_has_returned_before_it() {
+    let (world, broker) = world(LONG).await;
+    let (person, fields) = (broker.person("a"), [json!({ "retention": "interest" }), json!({})]);
+    let mut application = Application::new(&world, &person, "s", fields).await;
+    for step in [PruneStream("a"), PruneConsumer("a"), ApplyConsumer("a")] {
+        application.take(step).await;
+    }
+    until("the consumer to wait for its stream", async || {
+        let tombstone = until_says::<Consumer>(&world, "s-a.deleted", DELETING).await;
+        message(&tombstone, "Ready").contains("is deleted or adopted").then_some(())
+    })
+    .await;
+    application.stream["deletionPolicy"] = json!("Retain");
+    application.take(ApplyStream("a")).await;
+    application.until_ready("a").await;
+    assert_eq!(application.state().await, (Some(2), Some(1)));
+}
+
+#[tokio::test]
 async fn one_kubectl_command_keeps_the_consumer_of_a_retained_stream() {
     let (world, broker) = world(LONG).await;
     let person = broker.person("a");
