@@ -132,6 +132,8 @@ pub fn decide(plan: &Plan, now: Timestamp, current: i32, sources: &[Known], memo
     let limits = plan.limits(now);
     let (asked, active, unknown) = combine(plan, current, sources, Need::capped);
     memory.failures = if unknown { memory.failures.saturating_add(1) } else { 0 };
+    let has = |kind| sources.iter().any(|own| matches!(own, Known::Unknown(absence, _) if *absence == kind));
+    memory.errors = if has(Absence::Failed) { memory.errors.saturating_add(1) } else { 0 };
     // An unreadable source may have work.
     if active || unknown {
         memory.last_active = now;
@@ -142,11 +144,9 @@ pub fn decide(plan: &Plan, now: Timestamp, current: i32, sources: &[Known], memo
         return Decision { desired, wanted: desired, active, reason: Cause::Paused };
     }
     if unknown {
-        let has =
-            |kind| sources.iter().any(|own| matches!(own, Known::Unknown(absence, _) if *absence == kind));
         let floor = if active || has(Absence::Missing) {
             limits.min.max(1)
-        } else if has(Absence::Failed) && memory.failures >= plan.failures_max {
+        } else if memory.errors >= plan.failures_max {
             limits.min
         } else {
             limits.idle

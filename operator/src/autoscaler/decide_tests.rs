@@ -191,6 +191,9 @@ fn only_a_workload_that_is_known_to_be_idle_stays_below_its_minimum() {
     }
     let mut polls = Polls::new(plan(json!({"minReplicas": 2, "behavior": disabled})), 0);
     assert_eq!(polls.repeat(10, &asks(9.0)), [2; 2]);
+    let mut polls = Polls::new(plan(json!({"minReplicas": 2, "idleReplicas": 0})), 0);
+    polls.repeat(60, &Known::Unknown(Absence::Expected, String::new()));
+    assert_eq!(polls.repeat(15, &unknown()), [0, 0, 2], "a hibernation counts no failures");
 }
 
 #[test]

@@ -26,8 +26,10 @@ pub struct Memory {
     changes: VecDeque<(Timestamp, i32)>,
     /// When there was last any work.
     pub last_active: Timestamp,
-    /// Consecutive failed polls.
+    /// Consecutive polls at which a source was not fully known.
     pub failures: u32,
+    /// Consecutive polls at which a request failed, without a planned outage.
+    pub errors: u32,
     followed: Vec<Followed>,
 }
 
@@ -60,6 +62,7 @@ impl Memory {
             changes: VecDeque::new(),
             last_active: last_active.unwrap_or(now).min(now),
             failures: 0,
+            errors: 0,
             followed: Vec::new(),
         }
     }
