@@ -159,6 +159,10 @@ const LIMITS: [ErrorCode; 6] = [
     ErrorCode::STREAM_MAX_BYTES_REQUIRED,
 ];
 
+/// Another consumer of a work queue has the same jobs.
+const OVERLAPS: [ErrorCode; 2] =
+    [ErrorCode::CONSUMER_WQ_MULTIPLE_UNFILTERED, ErrorCode::CONSUMER_WQ_CONSUMER_NOT_UNIQUE];
+
 impl From<ApiError> for Problem {
     fn from(error: ApiError) -> Self {
         let text: String =
@@ -185,7 +189,13 @@ impl From<ApiError> for Problem {
         if known || unknown || matches!(error.code, 408 | 503 | 504) {
             return Self::transient(Reason::NatsError, message);
         }
-        Self::stalled(Reason::Refused, message)
+        let remedy = match OVERLAPS.iter().any(|overlap| overlap.is(&error)) {
+            true => {
+                "; change filterSubject, or delete the other consumer, which `nats consumer ls` lists even if it has no resource"
+            }
+            false => "",
+        };
+        Self::stalled(Reason::Refused, message + remedy)
     }
 }
 

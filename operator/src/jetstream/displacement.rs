@@ -2,13 +2,14 @@
 
 use api::jetstream::consumer::ConsumerConfig;
 use api::jetstream::stream::{Retention, StreamConfig, StreamInfo};
-use crd::conditions::Reason;
+use crd::conditions::{self, ConditionType, Reason};
+use k8s_openapi::jiff::Timestamp;
 use serde_json::json;
 
 use super::apply::Site;
 use super::asset::{Asset, Found, Status, Target};
 use super::reconciler::Reconciler;
-use super::tombstones::{self, Tombstone};
+use super::tombstones::{self, Displacement, Tombstone};
 use crate::connection::problem::Problem;
 
 /// Fails while the tombstone of an earlier resource of this name has the same stream or consumer, and ends its wait.
@@ -23,7 +24,7 @@ pub(super) fn await_namesake<K: Asset>(
     key.name = tombstones::name_for(&key.name);
     let found = reconciler.state.tombstones.matching(|own| own.key == key && own.target == *target);
     let Some(tombstone) = found.first() else { return Ok(()) };
-    reconciler.state.displace(tombstone);
+    reconciler.state.displace(tombstone, Displacement::Name);
     let text = format!(
         "waiting for the deletion of the previous resource of this name: see {} `{}`",
         key.kind, key.name
@@ -44,7 +45,7 @@ pub(super) async fn take_subjects<K: Asset>(
     };
     for tombstone in reconciler.state.tombstones.matching(is_in_the_way) {
         let result = async {
-            let Some(Found::Stream(info)) = held_by(reconciler, site, &tombstone).await? else {
+            let Some(Found::Stream(info)) = claimable(reconciler, site, &tombstone).await? else {
                 return Ok(());
             };
             let (taken, mut left): (Vec<_>, Vec<_>) =
@@ -99,21 +100,35 @@ pub(super) async fn prepare_consumer<K: Asset>(
                 || own.subjects.iter().any(|it| overlaps(it, filters)))
     };
     for tombstone in tombstones.matching(is_in_the_way) {
-        let found = held_by(reconciler, site, &tombstone).await;
-        tolerate(found.map(|found| found.iter().for_each(|_| reconciler.state.displace(&tombstone))))?;
+        let found = claimable(reconciler, site, &tombstone).await;
+        if matches!(found, Ok(Some(_))) {
+            reconciler.state.displace(&tombstone, Displacement::Filter);
+        }
+        tolerate(found.map(drop))?;
     }
     Ok(())
 }
 
-/// The tombstone's stream or consumer, if this connection reaches it. Equal names may be in different accounts.
-async fn held_by<K: Asset>(
+/// The tombstone's stream or consumer, if this resource may displace it. The gap of a rename must not hand it to a resource that
+/// was refused long before, so a stalled one may not, and neither may any while a successor is declared.
+async fn claimable<K: Asset>(
     reconciler: &Reconciler<'_, K>,
     site: &Site<'_>,
     tombstone: &Tombstone,
 ) -> Result<Option<Found>, Problem> {
-    let Some(mark) = reconciler.mark().await? else { return Ok(None) };
-    let found = tombstone.target.fetch(&site.js).await?;
-    Ok(found.filter(|own| own.metadata().and_then(|all| mark.uid_here(all)) == Some(&tombstone.origin_uid)))
+    let (state, status) = (reconciler.state, reconciler.status());
+    let is_stalled =
+        conditions::find(&status.report().conditions, ConditionType::Stalled).is_some_and(|own| {
+            own.status == "True" && own.observed_generation == reconciler.object.meta().generation
+        });
+    let Some(mark) = reconciler.mark().await?.filter(|_| !is_stalled) else { return Ok(None) };
+    // Equal names may be in different accounts.
+    let is_held =
+        |own: &Found| own.metadata().and_then(|all| mark.uid_here(all)) == Some(&tombstone.origin_uid);
+    let Some(found) = tombstone.target.fetch(&site.js).await?.filter(is_held) else { return Ok(None) };
+    let now = (&*tombstone.uid, Some(Timestamp::now()));
+    let successors = state.declarations.of(&state.context, &tombstone.target, now).await?;
+    Ok(successors.iter().all(|own| own.is_ready).then_some(found))
 }
 
 /// If a server refuses, as for a sealed stream or a user with few permissions, the resource waits for the deletion instead.

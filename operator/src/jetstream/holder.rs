@@ -1,6 +1,5 @@
 //! Finds the resource that an owner mark names, or the tombstone that stands for it.
 
-use crd::jetstream::options::{DeletionPolicy, DeletionProtection};
 use crd::jetstream::{Consumer, KeyValue, ObjectStore, Stream};
 use kube::core::DeserializeGuard;
 use kube::{Api, Resource, ResourceExt};
@@ -59,10 +58,8 @@ async fn find_as<K: Asset>(context: &Context, owner: Owner<'_>) -> kube::Result<
             continue;
         }
         let object = live.0.as_ref().ok();
-        let keeps_data = object.map(K::options).is_none_or(|options| {
-            options.deletion(context.settings.default_deletion_policy) == DeletionPolicy::Retain
-                || options.deletion_protection == DeletionProtection::NonEmpty
-        });
+        let keeps_data =
+            object.is_none_or(|own| own.options().keeps_data(context.settings.default_deletion_policy));
         let key = ObjectKey { kind: K::KIND, namespace: owner.namespace.to_owned(), name };
         return Ok(Holder::Present(Present {
             key,

@@ -76,8 +76,8 @@ async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
     if object.meta().deletion_timestamp.is_some() {
         return removal::run(&reconciler).await;
     }
-    if tombstones::origin(object).is_some() {
-        return Ok(Action::await_change());
+    if let Some(origin) = tombstones::origin(object) {
+        return removal::run_unfinished(&reconciler, origin).await;
     }
     let mut status = reconciler.status();
     let Some(mut entered) = state.enter(&reconciler.key, !status.existed()) else {

@@ -19,14 +19,17 @@ use kube::runtime::events::EventType;
 use serde_json::Value;
 
 use super::asset::{Asset, Status, Target};
+use super::holder::{self, Holder};
 use super::index::ObjectKey;
+use super::owner::Owner;
 use super::plan::{self, DeletionRules, Removal};
 use super::pool::Shared;
 use super::reconciler::Reconciler;
+use super::report;
 use super::retained_stream::{self, COMMAND_GAP, Verdict};
 use super::state::label;
 use super::successor::{self, Successor};
-use super::{report, tombstones};
+use super::tombstones::{self, Origin};
 use crate::connection::jetstream::Js;
 use crate::connection::problem::Problem;
 use crate::error::Error;
@@ -135,6 +138,27 @@ async fn leave_tombstone<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<Opt
     Ok(Some(key.name))
 }
 
+/// Reconciles a tombstone that is not deleted yet. Its origin either completes it, or has gone without it.
+///
+/// # Errors
+/// If a Kubernetes request fails, or a test stops the operator.
+pub(super) async fn run_unfinished<K: Asset>(
+    reconciler: &Reconciler<'_, K>,
+    origin: Origin<'_>,
+) -> Result<Action, Error> {
+    let (context, object) = (&reconciler.state.context, reconciler.object);
+    let owner =
+        Owner { namespace: &reconciler.key.namespace, kind: K::KIND, name: origin.name, uid: origin.uid };
+    if matches!(holder::find(context, owner).await?, Holder::Present(_)) {
+        return Ok(Action::requeue(context.backoff(&label(&reconciler.key)).min(PAUSE_MAX)));
+    }
+    // This fails if the origin has completed it meanwhile.
+    if context.writer.set_finalizer_of(object, K::FINALIZER, FIELD_MANAGER, false).await? {
+        context.writer.delete_exactly(object).await?;
+    }
+    Ok(Action::await_change())
+}
+
 /// Removes the finalizer, and publishes an event.
 async fn release<K: Asset>(
     reconciler: &Reconciler<'_, K>,
@@ -161,10 +185,10 @@ async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
         ));
     };
     let (shared, timeout, mut missing) = connect(reconciler, &target).await?;
-    let is_displaced = reconciler.state.memory(&reconciler.uid).is_displaced;
-    let is_ahead = |until: &Timestamp| reconciler.now < *until && !is_displaced;
-    let mut kept_until =
-        renames::successor_deadline(&reconciler.state.context.settings, reconciler.object).filter(is_ahead);
+    let kept_until = pending(
+        reconciler,
+        renames::successor_deadline(&reconciler.state.context.settings, reconciler.object),
+    );
     // The servers of a deleted NatsCluster stop before the wait would end.
     if kept_until.is_some()
         && let Some(problem) = missing.take_if(|problem| problem.reason() == Reason::ClusterMissing)
@@ -200,31 +224,36 @@ async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
             // The owner mark stays: the successor adopts a stream whose owner is gone.
             return Ok(End::HandedOver(successor, what));
         }
-        match if overridden {
-            Verdict::Goes
-        } else {
-            retained_stream::judge(reconciler, &js, &target, kept_until.is_none()).await?
-        } {
-            Verdict::Stays => {
+        if let Some(until) = kept_until {
+            return Ok(End::Kept(until, pause, what));
+        }
+        let displacement = reconciler.state.memory(&reconciler.uid).displacement;
+        let verdict = match overridden {
+            true => Verdict::Goes,
+            false => retained_stream::judge(reconciler, &js, &target, displacement).await?,
+        };
+        match (verdict, pending(reconciler, renames::after_deletion(reconciler.object, COMMAND_GAP))) {
+            (Verdict::Stays, _) => {
                 let note = format!(
                     "{what} stays on the server, because its stream outlives its own resource: deletionPolicy Delete would delete it"
                 );
                 return Ok(End::Released(EventType::Normal, "Retained", note));
             }
-            Verdict::MayStay => {
-                kept_until =
-                    kept_until.max(renames::after_deletion(reconciler.object, COMMAND_GAP).filter(is_ahead));
-            }
-            Verdict::Goes => {}
-        }
-        if let Some(until) = kept_until {
-            return Ok(End::Kept(until, pause, what));
+            (Verdict::MayStay, Some(until)) => return Ok(End::Kept(until, pause, what)),
+            _ => {}
         }
     }
     if protected && matches!(removal, Removal::Delete) {
         target.confirm_empty(&js).await?;
     }
     apply(reconciler, (&js, &shared), (&target, what), removal).await
+}
+
+/// The end of a wait, unless that has passed or a declared resource has cut it short.
+fn pending<K: Asset>(reconciler: &Reconciler<'_, K>, until: Option<Timestamp>) -> Option<Timestamp> {
+    until.filter(|until| {
+        reconciler.now < *until && reconciler.state.memory(&reconciler.uid).displacement.is_none()
+    })
 }
 
 /// Takes the planned step for the stream or consumer that `what` describes.
@@ -356,6 +385,17 @@ async fn give_up<K: Asset>(reconciler: &Reconciler<'_, K>, problem: Problem) -> 
                 "the credentials were deleted with the namespace, so the server was left unchanged: {problem}"
             ));
         }
+        // No tool sees a tombstone, so nobody would bring its credentials back.
+        Some(Reason::SecretMissing | Reason::ConfigMapMissing | Reason::AccountMissing)
+            if tombstones::origin(reconciler.object).is_some() =>
+        {
+            let deadline = renames::successor_deadline(&reconciler.state.context.settings, reconciler.object);
+            if pending(reconciler, deadline).is_none() {
+                return release(format!(
+                    "the credentials are gone, so the data stays on the server: {problem}"
+                ));
+            }
+        }
         _ => {}
     }
     let since = reconciler.object.meta().deletion_timestamp.as_ref();
@@ -384,6 +424,8 @@ async fn wait<K: Asset>(reconciler: &Reconciler<'_, K>, problem: &Problem) -> Re
     inner.last_error = problem.to_string();
     let events = report::merge(&mut inner.conditions, &report::deleting(problem), generation, reconciler.now);
     reconciler.write(&before, &status).await?;
+    let key = &reconciler.key;
+    reconciler.state.context.metrics.ready.with_label_values(&[K::KIND, &key.namespace, &key.name]).set(0);
     for event in events {
         reconciler.state.publish(&reconciler.object.object_ref(&()), &event).await;
     }

@@ -10,6 +10,7 @@ use crd::jetstream::metadata::OWNER;
 use super::asset::{Asset, Status, Target};
 use super::holder::{self, Holder};
 use super::reconciler::Reconciler;
+use super::tombstones::Displacement;
 use crate::connection::jetstream::Js;
 use crate::connection::problem::Problem;
 
@@ -25,15 +26,17 @@ pub(super) enum Verdict {
     Stays,
 }
 
-/// `is_final` says that the consumer would be deleted now. That removes messages of an interest stream, so it waits while
-/// the stream's own tombstone does.
+/// Judges a consumer that would be deleted now. That removes messages of an interest stream, so this fails while the stream's
+/// own tombstone waits.
 pub(super) async fn judge<K: Asset>(
     reconciler: &Reconciler<'_, K>,
     js: &Js<'_>,
     target: &Target,
-    is_final: bool,
+    displacement: Option<Displacement>,
 ) -> Result<Verdict, Problem> {
-    let is_asked = target.consumer.is_some() && reconciler.object.options().deletion_policy.is_none();
+    let is_asked = target.consumer.is_some()
+        && reconciler.object.options().deletion_policy.is_none()
+        && displacement != Some(Displacement::Filter);
     let Some(mark) = reconciler.mark().await?.filter(|_| is_asked) else { return Ok(Verdict::Goes) };
     let stream = match js.stream(&target.stream).await {
         // Without that permission, the resource has never created the consumer.
@@ -47,22 +50,22 @@ pub(super) async fn judge<K: Asset>(
         let was_retained = status.stream_owner().is_some() && !stream.config.metadata.contains_key(OWNER);
         return Ok(if was_retained { Verdict::Stays } else { Verdict::Goes });
     };
-    Ok(match holder::find(&reconciler.state.context, owner).await? {
-        // A renamed resource may be about to adopt the stream.
-        Holder::Gone if is_final => Verdict::Stays,
-        Holder::Present(holder)
-            if holder.keeps_data && holder.target == Some(Target::new(&target.stream, None)) =>
-        {
-            let is_replaced = status.stream_owner().is_some_and(|known| known != owner.uid);
-            let is_beside = holder.key.namespace == reconciler.key.namespace;
-            let has_gone =
-                holder.is_deleted || is_replaced || is_beside && reconciler.is_namespace_ending().await?;
-            if has_gone { Verdict::Stays } else { Verdict::MayStay }
-        }
-        Holder::Present(holder) if is_final && holder.uid != owner.uid => {
-            let text = format!("waiting until stream `{}` is deleted or adopted", target.stream);
-            return Err(Problem::transient(Reason::Deleting, text));
-        }
-        Holder::Gone | Holder::Present(_) | Holder::Unknown => Verdict::Goes,
-    })
+    let holder = match holder::find(&reconciler.state.context, owner).await? {
+        Holder::Gone => return Ok(Verdict::Stays),
+        Holder::Present(holder) if holder.target == Some(Target::new(&target.stream, None)) => holder,
+        Holder::Present(_) | Holder::Unknown => return Ok(Verdict::Goes),
+    };
+    let is_replaced = status.stream_owner().is_some_and(|known| known != owner.uid);
+    if holder.keeps_data {
+        let is_beside = holder.key.namespace == reconciler.key.namespace;
+        let has_gone =
+            holder.is_deleted || is_replaced || is_beside && reconciler.is_namespace_ending().await?;
+        return Ok(if has_gone { Verdict::Stays } else { Verdict::MayStay });
+    }
+    if holder.uid != owner.uid {
+        let text = format!("waiting until stream `{}` is deleted or adopted", target.stream);
+        return Err(Problem::transient(Reason::Deleting, text));
+    }
+    // Both resources have returned, and the stream was kept.
+    Ok(if is_replaced && displacement == Some(Displacement::Name) { Verdict::Stays } else { Verdict::Goes })
 }

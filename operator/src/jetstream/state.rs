@@ -24,7 +24,7 @@ use super::compare::Change;
 use super::declarations::Declarations;
 use super::index::{Index, ObjectKey};
 use super::pool::{Notification, Pool};
-use super::tombstones::{Tombstone, Tombstones};
+use super::tombstones::{Displacement, Tombstone, Tombstones};
 use super::volume_losses::VolumeLosses;
 use crate::connection::dependency::Dependency;
 use crate::connection::problem::Problem;
@@ -67,8 +67,7 @@ pub struct Memory {
     pub kept_for: String,
     /// When another resource last asked for the stream or consumer of this deleted one.
     pub claimed: Option<Timestamp>,
-    /// A declared resource needs this tombstone's name or filter, so it waits for no successor.
-    pub is_displaced: bool,
+    pub(super) displacement: Option<Displacement>,
     /// Another field manager that wrote the status.
     other: Option<String>,
 }
@@ -313,9 +312,9 @@ impl State {
     }
 
     /// Ends a tombstone's wait for a successor.
-    pub(super) fn displace(&self, tombstone: &Tombstone) {
+    pub(super) fn displace(&self, tombstone: &Tombstone, by: Displacement) {
         self.remember(&tombstone.uid, |memory| {
-            (memory.claimed, memory.is_displaced) = (Some(Timestamp::now()), true)
+            (memory.claimed, memory.displacement) = (Some(Timestamp::now()), Some(by))
         });
         self.wake([tombstone.key.clone()]);
     }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crd::jetstream::metadata::OWNER;
-use crd::jetstream::options::{AssetOptions, DeletionPolicy};
+use crd::jetstream::options::AssetOptions;
 use futures::future::join_all;
 use k8s_openapi::jiff::SignedDuration;
 
@@ -49,8 +49,8 @@ pub(super) async fn find<K: Asset>(
         .map(|origin| ObjectKey { name: origin.name.to_owned(), ..reconciler.key.clone() });
     let default = state.context.settings.default_deletion_policy;
     candidates.retain(|candidate| match Some(&candidate.key) == origin.as_ref() {
-        // A new resource of the same name starts empty, unless it retains its data.
-        true => candidate.is_managed || candidate.options.deletion(default) == DeletionPolicy::Retain,
+        // A new resource of the same name starts empty, unless it retains or protects its data.
+        true => candidate.is_managed || candidate.options.keeps_data(default),
         // A Ready resource has a stream of its own, if this one is marked as ours.
         false => !(is_ours && candidate.is_ready),
     });

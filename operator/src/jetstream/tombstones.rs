@@ -119,6 +119,15 @@ pub(super) struct Tombstone {
     pub(super) subjects: Vec<String>,
 }
 
+/// What a declared resource needs from a tombstone, which then waits for no successor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Displacement {
+    /// It has the name of the tombstone's origin.
+    Name,
+    /// It is another consumer of the same jobs.
+    Filter,
+}
+
 /// The tombstones that the watches have shown, and the resources that they may hold up.
 ///
 /// One watch shows a tombstone before a new resource with the name of its origin.

@@ -255,6 +255,13 @@ impl AssetOptions {
         if self.prevent_delete { DeletionPolicy::Retain } else { self.deletion_policy.unwrap_or(default) }
     }
 
+    /// Whether messages survive the object's deletion.
+    #[must_use]
+    pub fn keeps_data(&self, default: DeletionPolicy) -> bool {
+        self.deletion(default) == DeletionPolicy::Retain
+            || self.deletion_protection == DeletionProtection::NonEmpty
+    }
+
     /// What to do about changes by others.
     #[must_use]
     pub fn drift(&self) -> DriftPolicy {

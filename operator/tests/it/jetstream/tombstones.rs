@@ -13,8 +13,7 @@ use serde_json::{Value, json};
 
 use super::pruning::{LONG, SHORT, assert_never_stalled, messages, prune, start_operator, sync, world};
 use super::{
-    account, apply, consumer, delete, merged, message, stream, until_account, until_gone, until_ready,
-    until_says,
+    apply, consumer, delete, merged, message, stream, until_account, until_gone, until_ready, until_says,
 };
 use crate::lifecycle::event_reasons;
 use crate::support::broker::Person;
@@ -244,12 +243,47 @@ async fn a_deletion_that_cannot_finish_keeps_the_data_and_says_so() {
     delete::<Account>(&world, "main").await;
     world.stop_operator().await;
     start_operator(&mut world, SHORT).await;
-    let stuck: Stream = until_says(&world, "s.deleted", ("Reconciled", "False", "AccountMissing")).await;
-    assert!(message(&stuck, "Ready").contains("set deletionPolicy Retain"));
-    assert_eq!(messages(&person, "s").await, Some(1));
-    account(&world, "main", &broker).await;
     until_gone::<Stream>(&world, "s.deleted").await;
-    assert_eq!(messages(&person, "s").await, None);
+    until("the report", async || {
+        event_reasons(&world, "s.deleted").await.contains(&"Retained".to_owned()).then_some(())
+    })
+    .await;
+    assert_eq!(messages(&person, "s").await, Some(1));
+}
+
+#[tokio::test]
+async fn a_resource_that_has_stalled_gets_nothing_from_a_rename() {
+    let (world, broker) = world(LONG).await;
+    let (person, fields) = (broker.person("a"), [json!({ "retention": "workqueue" }), json!({})]);
+    let application = Application::new(&world, &person, "s", fields).await;
+    apply::<Stream>(&world, "x", stream("x", json!({ "subjects": ["s.audit"] }))).await.unwrap();
+    apply::<Consumer>(&world, "x", consumer("s", "x", json!({}))).await.unwrap();
+    until_says::<Stream>(&world, "x", ("Stalled", "True", "Refused")).await;
+    let refused: Consumer = until_says(&world, "x", ("Stalled", "True", "Refused")).await;
+    assert!(message(&refused, "Stalled").contains("delete the other consumer"));
+    application.take(PruneConsumer("a")).await;
+    until_says::<Consumer>(&world, "s-a.deleted", DELETING).await;
+    application.take(PruneStream("a")).await;
+    until_says::<Stream>(&world, "s-a.deleted", DELETING).await;
+    for step in [ApplyStream("b"), ApplyConsumer("b")] {
+        application.take(step).await;
+    }
+    application.until_ready("b").await;
+    assert_eq!((application.state().await, messages(&person, "x").await), ((Some(2), Some(1)), None));
+}
+
+#[tokio::test]
+async fn a_new_consumer_replaces_that_of_a_retained_work_queue_which_is_renamed() {
+    let (world, broker) = world(LONG).await;
+    let (person, queue) =
+        (broker.person("a"), json!({ "retention": "workqueue", "deletionPolicy": "Retain" }));
+    let mut application = Application::new(&world, &person, "s", [queue, json!({})]).await;
+    application.consumer["durableName"] = json!("new");
+    for step in [ApplyConsumer("b"), ApplyStream("b"), PruneStream("a"), PruneConsumer("a")] {
+        application.take(step).await;
+    }
+    application.until_ready("b").await;
+    assert_eq!(application.state().await, (Some(2), None));
 }
 
 #[tokio::test]
@@ -279,9 +313,9 @@ async fn a_tombstone_survives_every_death_of_its_operator() {
     let (mut world, broker) = world(LONG).await;
     let person = broker.person("a");
     until_account(&world, "main").await;
-    // Its creation, status and deletion, and the finalizer of its origin.
-    for stop_before in 1..=5 {
-        let name = format!("s{stop_before}");
+    // The Account's status may come first. Then its creation, status and deletion, and the finalizer of its origin.
+    for (stop_before, is_rescued) in (1..=5).flat_map(|stop| [(stop, false), (stop, true)]) {
+        let name = format!("s{stop_before}-{is_rescued}");
         sync::<Stream>(&world, &name, &stream(&name, json!({}))).await;
         until_ready::<Stream>(&world, &name).await;
         person.publish(&format!("{name}.a")).await;
@@ -293,9 +327,23 @@ async fn a_tombstone_survives_every_death_of_its_operator() {
         world.run_operator(Arc::new(Context::new(client, settings, metrics, Some(Arc::clone(&failpoint)))));
         until("the operator to stop", async || (failpoint.writes() >= stop_before).then_some(())).await;
         world.kill_operator();
+        let (streams, tombstone) = (world.api::<Stream>(), format!("{name}.deleted"));
+        let is_made = streams
+            .get_opt(&tombstone)
+            .await
+            .unwrap()
+            .is_some_and(|own| own.metadata.deletion_timestamp.is_some());
+        let is_rescued = is_rescued && !is_made;
+        if is_rescued {
+            sync::<Stream>(&world, &name, &stream(&name, json!({ "deletionPolicy": "Retain" }))).await;
+        }
         start_operator(&mut world, LONG).await;
         until_gone::<Stream>(&world, &name).await;
-        until_says::<Stream>(&world, &format!("{name}.deleted"), DELETING).await;
+        if is_rescued {
+            until_gone::<Stream>(&world, &tombstone).await;
+        } else {
+            until_says::<Stream>(&world, &tombstone, DELETING).await;
+        }
         assert_eq!(messages(&person, &name).await, Some(1));
     }
 }
