@@ -20,6 +20,7 @@ const FILE_BYTES: u64 = 256 << 10;
 /// So many files are removed after the first refusal, to leave room for the puts.
 const SPARE_FILES: u64 = 8;
 const PUTS_MAX: u64 = 2000;
+const WARM_UP_PUTS: u64 = 200;
 
 pub(super) fn run(rig: &mut Rig<'_>) -> Result<()> {
     let (mebibytes, time) = (rig.settings.shapes.volume_mebibytes, rig.settings.duration);
@@ -38,13 +39,19 @@ pub(super) fn run(rig: &mut Rig<'_>) -> Result<()> {
     })?;
     rig.row("put", Unit::Bytes, |server, session, row| {
         let (mut script, value) = (Script::default(), payload(VALUE_BYTES));
+        for put in PUTS_MAX..PUTS_MAX + WARM_UP_PUTS {
+            ensure!(
+                session.ask(&scattered_key(put, keys), &"x".repeat(VALUE_BYTES))?["error"].is_null(),
+                "a put is refused"
+            );
+        }
         (0..PUTS_MAX).for_each(|put| script.push(session.inbox(), &scattered_key(put, keys), &value));
         let (cpu, bytes) = (cpu_time(process(server))?, call_read_bytes(process(server))?);
         let count = script.run(session, 1, Goal::Time(2 * time, PUTS_MAX), stored)?.count;
         let (cpu, bytes) = (cpu_time(process(server))? - cpu, call_read_bytes(process(server))? - bytes);
         let state = stream_state(session, "B")?;
         ensure!(
-            state["messages"] == keys && state["last_seq"] == keys + count,
+            state["messages"] == keys && state["last_seq"] == keys + WARM_UP_PUTS + count,
             "after {count} puts: {state}"
         );
         row.add("CPU each", Unit::Nanoseconds, nanoseconds(cpu) / count as f64);
