@@ -443,7 +443,7 @@ impl Blocks {
             }
             is_scan = sequence > *covered.end();
         }
-        if let Some(Member { run, place }) = self.run_for(block, sequence, Detail::Layout)
+        if let Some(Member { run, place }) = self.run_for(block, sequence)
             && let Some(slice) = self.read_run(run, is_scan, |pages| run.slice(pages, *place, sequence))?
             && let Some(last) = slice.slots().checked_sub(1)
         {
@@ -457,20 +457,22 @@ impl Blocks {
 
     /// The block's run, if looking a sequence up there is cheaper than the block's index.
     #[inline]
-    fn run_for<'a>(&self, block: &'a Block, sequence: u64, detail: Detail) -> Option<&'a Member> {
+    fn run_for<'a>(&self, block: &'a Block, sequence: u64) -> Option<&'a Member> {
         block.member().filter(|_| {
-            self.cached_index(block.meta.number, detail).is_none() && is_lookup_cheaper(block, sequence)
+            self.cached_index(block.meta.number, Detail::Layout).is_none()
+                && is_lookup_cheaper(block, sequence)
         })
     }
 
     /// The subject of a live message from its record, if that is cheaper than the block's index and can be read.
     #[inline]
     pub(crate) fn subject_from_record(&self, sequence: u64) -> Result<Option<Bytes>, Error> {
-        if self
-            .position(sequence)
-            .and_then(|at| self.run_for(&self.list[at], sequence, Detail::Subjects))
-            .is_none()
-        {
+        let is_cheaper = |block: &Block| {
+            // Without a run, as on a full volume, the layout may stay in the cache although the whole index did not.
+            let has_cheap_layout = block.member().is_some() || block.index_loads.get() > 0;
+            has_cheap_layout && !self.has_index(block) && is_lookup_cheaper(block, sequence)
+        };
+        if !self.position(sequence).is_some_and(|at| is_cheaper(&self.list[at])) {
             return Ok(None);
         }
         let found = self

@@ -103,3 +103,24 @@ fn a_small_stream_gets_runs_only_if_its_indexes_leave_the_cache() {
         assert_eq!((indexes, store.checkpoints.runs.bytes() > 0), ([4 * usize::from(has_runs), 0], has_runs));
     }
 }
+
+#[test]
+fn scattered_removals_without_runs_need_only_the_layouts_in_the_cache() {
+    let options =
+        FileOptions { block_bytes: 256 << 10, ..FileOptions::new(1, Arc::new(Cache::new(500 << 10))) };
+    let (mut store, _) = FileStore::open(Arc::new(FaultDisk::new(1)), Path::new("/s"), options).unwrap();
+    let name = |sequence: u64| format!("{:016x}", sequence.wrapping_mul(0x9e37_79b9_7f4a_7c15)).repeat(5);
+    for sequence in 1..=MESSAGES {
+        let (subject, timestamp, expiry) = (name(sequence), Timestamp(1), Expiry::MaxAge);
+        let subject = subject.as_bytes();
+        store.append(Append { sequence, timestamp, subject, headers: b"", payload: b"", expiry }).unwrap();
+    }
+    super::checkpoint(&mut store, 1);
+    work::take();
+    for sequence in (1..=300).map(|step| 1 + step * 7919 % MESSAGES) {
+        assert_eq!(store.remove(sequence, false).unwrap().unwrap().subject, name(sequence));
+        store.end_reads();
+    }
+    let ([_, indexes], blocks) = (work::take(), store.blocks.list.len());
+    assert!(indexes <= 4 * blocks, "{indexes} indexes of {blocks}");
+}
