@@ -90,7 +90,8 @@ fn schedules_are_charged_and_fire_while_new_ones_are_refused() {
     assert!(!is_refused(&mut bench, "s.plain", &[], "memory"));
     let refused =
         (0..1000).find(|number| is_refused(&mut bench, &format!("s.{number}"), &SCHEDULE, "memory"));
-    assert!(refused.is_some_and(|schedules| (450..500).contains(&schedules)), "{refused:?}");
+    // The small blocks of this test take a twentieth of the budget.
+    assert!(refused.is_some_and(|schedules| (425..475).contains(&schedules)), "{refused:?}");
     bench.world.limits.server.memory_budget = 190_000;
     assert!(is_refused(&mut bench, "s.plain", &SCHEDULE, "memory"), "a schedule for a known subject");
     assert!(!is_refused(&mut bench, "s.0", &SCHEDULE, "memory"), "it replaces a schedule");
