@@ -93,10 +93,12 @@ impl Leader {
     pub(in crate::consumer) fn count_removed(&mut self, removed: &[Removed]) {
         let unread =
             &removed[removed.partition_point(|message| message.sequence <= self.cursor.searched())..];
-        let (sample, filter) =
-            (&unread[..unread.len().min(SAMPLE_MAX)], &self.working.definition().settings.filter);
-        let matches = sample.iter().filter(|message| filter.matches(&message.subject)).count();
-        self.count(Loss::RemovedUnread, unread.len() * matches / sample.len().max(1));
+        let (samples, filter) = (unread.len().min(SAMPLE_MAX), &self.working.definition().settings.filter);
+        let Some(stride) = unread.len().checked_div(samples) else { return };
+        // One from each part of the batch, at varying offsets, because subjects often repeat with a period.
+        let sample = (0..samples).map(|part| &unread[part * unread.len() / samples + part % stride]);
+        let matches = sample.filter(|message| filter.matches(&message.subject)).count();
+        self.count(Loss::RemovedUnread, unread.len() * matches / samples);
     }
 
     /// Invalidates the count of the backlog.

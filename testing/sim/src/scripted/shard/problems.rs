@@ -82,6 +82,32 @@ fn broken_queues_are_reported_and_their_counts_outlive_leaders() {
 }
 
 #[test]
+fn the_loss_of_one_filtered_consumer_among_many_is_estimated_from_all_that_was_removed() {
+    let mut bed = Testbed::new(1);
+    let mut config = bed.create_stream("S", 1, json!({"subjects": ["S.*"], "retention": "interest"}));
+    let filters = [("early", "S.early"), ("late", "S.late")].map(|(name, filter)| (name.to_owned(), filter));
+    for (name, filter) in (0..20).map(|number| (format!("all{number}"), "")).chain(filters) {
+        let consumer = json!({"durable_name": name, "ack_policy": "explicit", "filter_subject": filter});
+        bed.api(
+            0,
+            ACCOUNT,
+            &format!("CONSUMER.CREATE.S.{name}"),
+            json!({"stream_name": "S", "config": consumer}),
+        );
+    }
+    for number in 0..600 {
+        bed.send(0, ACCOUNT, Message::new(if number < 200 { "S.early" } else { "S.late" }, ""));
+    }
+    bed.run_for(SECOND);
+    config["max_msgs_per_subject"] = 1.into();
+    bed.api(0, ACCOUNT, "STREAM.UPDATE.S", config);
+    for (name, lost) in [("early", 199), ("late", 399)] {
+        let count = health(&mut bed, &format!("CONSUMER.INFO.S.{name}"))["removed_unread"]["count"].take();
+        assert!(count.as_u64().is_some_and(|count| count.abs_diff(lost) <= 20), "{name}: {count}");
+    }
+}
+
+#[test]
 fn a_check_without_a_majority_is_incomplete() {
     let mut bed = Testbed::new(3);
     bed.create_stream("S", 3, json!({}));
