@@ -110,21 +110,21 @@ fn check_messages(found: &mut Found<'_>, info: &StreamInfo, losses: Losses) {
     }
 }
 
-/// The limits that an account has nearly reached. Its largest stream reports the storage too, with the remedy.
+/// The limits that an account has nearly reached. Its largest stream reports the storage too.
 pub fn of_account(stats: &AccountStats) -> Vec<Problem> {
     let mut found = Found::default();
     let mut check = |tier: &str, used: [u64; 3], limits: &Limits| {
         let named = [
-            ("file storage", limits.max_storage),
-            ("memory storage", limits.max_memory),
-            ("streams", limits.max_streams),
+            ("file storage", limits.max_storage, "Remove messages, or raise its max_file"),
+            ("memory storage", limits.max_memory, "Remove messages, or raise its max_mem"),
+            ("streams", limits.max_streams, "Delete streams, or raise its max_streams"),
         ];
-        for (used, (name, limit)) in used.into_iter().zip(named) {
+        for (used, (name, limit, remedy)) in used.into_iter().zip(named) {
             if let fill @ NEARLY_FULL_PERCENT.. = percent(used, limit) {
                 found.add(
                     if fill >= 100 { Critical } else { Warning },
                     Kind::AccountLimit,
-                    format!("At {fill}% of its limit for {tier}{name}."),
+                    format!("At {fill}% of its limit for {tier}{name}. {remedy}."),
                 );
             }
         }
