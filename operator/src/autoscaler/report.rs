@@ -280,14 +280,7 @@ fn scaling(object: &NatsAutoscaler, outcome: &Outcome) -> Finding {
             "scale-down waits for workers that have a job, or whose job may outlast terminationGracePeriodSeconds",
         ),
         Cause::Idle if decision.desired == 0 => {
-            let threshold = outcome.sources.iter().find_map(|known| known.need()?.inactive_threshold);
-            detail = threshold.map_or_else(|| "there is no work".to_owned(), |threshold| {
-                format!(
-                    "there is no work, and without workers the consumer expires after {} and loses its position; remove its inactive \
-                     threshold, or set idleReplicas to 1",
-                    short_text(threshold)
-                )
-            });
+            detail = format!("there is no work{}", expiry_warning(outcome).unwrap_or_default());
             (Reason::ScaledToZero, detail.as_str())
         }
         Cause::Idle => (Reason::Idle, "there is no work"),
@@ -297,6 +290,15 @@ fn scaling(object: &NatsAutoscaler, outcome: &Outcome) -> Finding {
         reason,
         format!("{text}: current {current}, recommended {}, desired {}", decision.wanted, decision.desired),
     )
+}
+
+/// The warning for a consumer that does not outlast a time without workers.
+fn expiry_warning(outcome: &Outcome) -> Option<String> {
+    let threshold = short_text(outcome.sources.iter().find_map(|known| known.need()?.inactive_threshold)?);
+    Some(format!(
+        ", and without workers the consumer expires after {threshold} and loses its position; remove its inactive threshold, \
+         or set idleReplicas to 1"
+    ))
 }
 
 /// `MetricsAvailable`; `None` before the first poll.

@@ -185,10 +185,7 @@ async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
         ));
     };
     let (shared, timeout, mut missing) = connect(reconciler, &target).await?;
-    let kept_until = pending(
-        reconciler,
-        renames::successor_deadline(&reconciler.state.context.settings, reconciler.object),
-    );
+    let kept_until = successor_wait(reconciler);
     // The servers of a deleted NatsCluster stop before the wait would end.
     if kept_until.is_some()
         && let Some(problem) = missing.take_if(|problem| problem.reason() == Reason::ClusterMissing)
@@ -247,6 +244,11 @@ async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
         target.confirm_empty(&js).await?;
     }
     apply(reconciler, (&js, &shared), (&target, what), removal).await
+}
+
+/// Until when the data is still kept for a successor.
+fn successor_wait<K: Asset>(reconciler: &Reconciler<'_, K>) -> Option<Timestamp> {
+    pending(reconciler, renames::successor_deadline(&reconciler.state.context.settings, reconciler.object))
 }
 
 /// The end of a wait, unless that has passed or a declared resource has cut it short.
@@ -387,14 +389,9 @@ async fn give_up<K: Asset>(reconciler: &Reconciler<'_, K>, problem: Problem) -> 
         }
         // No tool sees a tombstone, so nobody would bring its credentials back.
         Some(Reason::SecretMissing | Reason::ConfigMapMissing | Reason::AccountMissing)
-            if tombstones::origin(reconciler.object).is_some() =>
+            if tombstones::origin(reconciler.object).is_some() && successor_wait(reconciler).is_none() =>
         {
-            let deadline = renames::successor_deadline(&reconciler.state.context.settings, reconciler.object);
-            if pending(reconciler, deadline).is_none() {
-                return release(format!(
-                    "the credentials are gone, so the data stays on the server: {problem}"
-                ));
-            }
+            return release(format!("the credentials are gone, so the data stays on the server: {problem}"));
         }
         _ => {}
     }
