@@ -91,6 +91,12 @@ impl Memory {
         limit.saturating_sub(self.charged.state()).saturating_sub(self.uncharged.load(Relaxed))
     }
 
+    /// The free part of `limit`, without the room for copies of the charged state.
+    pub fn free_beside_copies(&self, limit: u64) -> u64 {
+        let copied = self.charged.state().saturating_sub(self.charged.get(Purpose::MemoryStreams));
+        self.free(limit).saturating_sub(with_copies(copied) - copied)
+    }
+
     /// Whether no more is free than the reserve of modest accounts.
     pub fn is_short(&self, limit: u64) -> bool {
         self.free(limit) <= reserve_min(limit)

@@ -480,7 +480,7 @@ impl Limits {
         old: Option<&C>,
     ) -> Result<(), ApiError> {
         let budget = self.server.memory_budget;
-        let free = self.server_usage.memory.free(budget);
+        let free = self.server_usage.memory.free_beside_copies(budget);
         if free >= budget / 4 {
             return Ok(());
         }
@@ -531,6 +531,23 @@ mod tests {
         limits.account_usage.tier(3).used.replace(Storage::File, 300, 0);
         assert!(!limits.account_exceeded(Storage::File, 1, 330));
         assert!(limits.account_exceeded(Storage::File, 1, 331));
+    }
+
+    #[test]
+    fn many_streams_leave_the_room_for_copies_of_the_state_and_a_few_may_use_it() {
+        const MIB: u64 = 1 << 20;
+        let (mut limits, config) = (Limits::default(), "x".repeat(500));
+        limits.server.memory_budget = 240 * MIB;
+        for (purpose, count, is_admitted) in [
+            (Purpose::Indexes, 2000, false),
+            (Purpose::Indexes, 10, true),
+            (Purpose::MemoryStreams, 2000, true),
+        ] {
+            let state = limits.permit(purpose);
+            state.set(80 * MIB);
+            limits.server_usage.memory.measure(200 * MIB, 0);
+            assert_eq!(limits.check_config(count, &config, None).is_ok(), is_admitted, "{purpose:?} {count}");
+        }
     }
 
     #[test]
