@@ -170,11 +170,16 @@ impl Engine {
         let mut others = view.servers.iter().filter(|(node, _)| **node != view.node);
         let leads_meta = view.meta_leader == Some(view.node) && view.quorum > 1;
         let counters = &self.shared.counters;
-        if view.meta_leader.is_some() && Arc::strong_count(&counters.unreported_durables) > 1 {
+        if view.meta_leader.is_some() && self.streams_with_unrecorded_durables() > 0 {
             return false;
         }
         !others.any(|(_, server)| server.is_online && !server.is_leaving)
             || !leads_meta && counters.leaders.load(Relaxed) == 0 && counters.handovers.load(Relaxed) == 0
+    }
+
+    /// The streams led here whose last changes of durables would be undone if they restarted empty now.
+    pub fn streams_with_unrecorded_durables(&self) -> usize {
+        Arc::strong_count(&self.shared.counters.unreported_durables) - 1
     }
 
     /// Whether the stream has this consumer, and its info names this server. Without a leader, any replica counts.

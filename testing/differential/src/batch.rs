@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use futures::future::join_all;
 use testkit::jetstream_cluster::JetStreamCluster;
-use testkit::{Server, Target, Wire};
+use testkit::{Builder, Server, Target, Wire};
 
 use crate::command;
 use crate::comparison::{Comparison, Difference, Outcome};
@@ -92,9 +92,10 @@ impl Setup<'_> {
         let listeners = if self.mode.is_disturbed_in_place() { traffic::LISTENERS } else { "" };
         match self.mode.replicas() {
             // MQTT needs a server name.
-            1 => Tested::Single(Box::new(
-                Server::start(target, &format!("server_name: n0\n{config}{listeners}")).await,
-            )),
+            1 => {
+                let server = Builder::new(target).config(format!("server_name: n0\n{config}{listeners}"));
+                Tested::Single(Box::new(server.monitoring().start().await))
+            }
             size => Tested::Cluster(
                 JetStreamCluster::start_with(target, size, |_| format!("{config}{listeners}")).await,
             ),
@@ -136,6 +137,7 @@ impl Setup<'_> {
                 server.restart().await;
             }
             (Mode::Memory, Tested::Single(server)) => {
+                await_recorded_durables(server).await;
                 server.kill().await;
                 server.restart().await;
             }
@@ -251,4 +253,15 @@ async fn migrate(user: &str, from: &Server, to: &Server) -> Result<()> {
     let (succeeded, output) = command::run(&to.target().binary, &arguments).await?;
     ensure!(succeeded, "the migration fails: {output}");
     Ok(())
+}
+
+/// A kill undoes the changes of a memory stream's durables that the catalogue has not recorded yet.
+async fn await_recorded_durables(server: &Server) {
+    testkit::eventually("the catalogue has recorded all durables", async || {
+        let metrics = server.get("/metrics?jetstream=accounts").await.body;
+        let mut lines = metrics.lines();
+        let gauge = lines.find(|line| line.starts_with("myelin_jetstream_unrecorded_durables_streams"))?;
+        gauge.ends_with(" 0").then_some(())
+    })
+    .await;
 }

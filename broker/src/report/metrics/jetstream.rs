@@ -192,6 +192,11 @@ pub(super) fn show(text: &mut Exposition, reporter: &Reporter, wanted: Detail) {
             "Blocks that subject indexes lack because the volume is short of space",
             engine.unindexed_blocks() as f64,
         );
+        text.gauge(
+            "myelin_jetstream_unrecorded_durables_streams",
+            "Streams whose last changes of durable consumers the catalogue has yet to record",
+            engine.streams_with_unrecorded_durables() as f64,
+        );
         own(text, engine, (detail, wanted));
         super::replication::show(text, engine);
         super::backup::show(text, engine);
