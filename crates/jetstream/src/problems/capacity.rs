@@ -9,6 +9,8 @@ use crate::headroom::{Limit, LimitUse, NEARLY_FULL_PERCENT};
 
 /// From this fill on, a limit is taken to be the cause of recent rejections.
 const FULL_PERCENT: u64 = 90;
+/// A stream that holds less of a shared limit is no cause of the shortage, and there can be thousands of them.
+const SMALL_BYTES: u64 = 1 << 20;
 
 pub(super) fn check(
     found: &mut Found<'_>,
@@ -22,6 +24,7 @@ pub(super) fn check(
     for kind in [Kind::AccountLimit, Kind::ServerLimit] {
         let of_kind = near_limits
             .iter()
+            .filter(|own| own.is_largest || is_rejecting || own.bytes >= SMALL_BYTES)
             .filter(|own| matches!(own.limit, Limit::Account(_)) == (kind == Kind::AccountLimit));
         if let Some(usage) = of_kind.max_by_key(|own| (own.percent, own.bytes)) {
             let is_full =

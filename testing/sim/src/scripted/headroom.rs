@@ -132,8 +132,14 @@ impl Case {
         let shares = jetstream::headroom::largest(&follower.unwrap().limits.load());
         let share = shares.iter().find(|own| own.limit.name() == self.name).unwrap();
         assert!(&*share.stream == "LARGE" && share.percent >= 90, "{share:?}");
+        assert_eq!(found.len(), 1, "a small stream reports nothing before it rejects: {found:?}");
         if self.spares_small_streams {
-            assert!(found.len() == 1 && self.publish(&mut bed, "SMALL", 1));
+            assert!(self.publish(&mut bed, "SMALL", 1));
+        } else {
+            assert!(!self.publish(&mut bed, "SMALL", 1));
+            let found = problems(&mut bed, ACCOUNT);
+            let start = format!("critical {} SMALL:", self.kind);
+            assert!(found.iter().any(|own| own.starts_with(&start)), "{found:?}");
         }
         self.set(&mut bed, 64 * MIB as u64);
         self.assert_solved(&mut bed, 2000);
