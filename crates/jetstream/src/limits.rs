@@ -36,7 +36,11 @@ const BATCH_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// Messages that a stream removes before other streams get a turn.
 const STEP_REMOVALS_DEFAULT: u64 = 8192;
 
-/// A stream or consumer takes about this many times the size of its configuration.
+/// The uncharged memory of a stream's replica with a short configuration.
+pub const STREAM_BYTES: u64 = 20 << 10;
+/// The same for a consumer, including the matches that a filtered one keeps.
+pub(crate) const CONSUMER_BYTES: u64 = 6 << 10;
+/// A stream or consumer also takes about this many times the size of its configuration.
 const CONFIG_COPIES: u64 = 8;
 /// An update that adds no more than this is never refused for lack of memory.
 const SMALL_UPDATE_BYTES: u64 = 256;
@@ -472,10 +476,12 @@ impl Limits {
     }
 
     /// Refuses a stream or consumer while memory is short, if `count` of its size would make the account large.
-    /// Configurations are not charged, so this goes by the measured memory. `old` is the one that it replaces.
+    /// Each takes `fixed_bytes` besides its configuration. They are not charged, so this goes by the measured memory.
+    /// `old` is the configuration that it replaces.
     pub fn check_config<C: Serialize>(
         &self,
         count: usize,
+        fixed_bytes: u64,
         config: &C,
         old: Option<&C>,
     ) -> Result<(), ApiError> {
@@ -485,7 +491,7 @@ impl Limits {
             return Ok(());
         }
         let size = |config| serde_json::to_vec::<C>(config).map_or(0, |json| json.len() as u64);
-        let held = (count as u64 + 1) * CONFIG_COPIES * size(config);
+        let held = (count as u64 + 1) * (fixed_bytes + CONFIG_COPIES * size(config));
         let is_small_update = old.is_some_and(|old| size(config) <= size(old) + SMALL_UPDATE_BYTES);
         if is_small_update || free >= budget::reserve(budget, held) / 2 {
             return Ok(());
@@ -539,14 +545,15 @@ mod tests {
         let (mut limits, config) = (Limits::default(), "x".repeat(500));
         limits.server.memory_budget = 240 * MIB;
         for (purpose, count, is_admitted) in [
-            (Purpose::Indexes, 2000, false),
-            (Purpose::Indexes, 10, true),
+            (Purpose::Indexes, 200, false),
+            (Purpose::Indexes, 100, true),
             (Purpose::MemoryStreams, 2000, true),
         ] {
             let state = limits.permit(purpose);
             state.set(80 * MIB);
             limits.server_usage.memory.measure(200 * MIB, 0);
-            assert_eq!(limits.check_config(count, &config, None).is_ok(), is_admitted, "{purpose:?} {count}");
+            let checked = limits.check_config(count, STREAM_BYTES, &config, None);
+            assert_eq!(checked.is_ok(), is_admitted, "{purpose:?} {count}");
         }
     }
 

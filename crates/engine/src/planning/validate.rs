@@ -71,7 +71,7 @@ fn with_view(
     let view = AccountView { streams: &streams, limits: &of_account(&limits) };
     let config = check(&of_server(&limits, catalogue), &view)?;
     let count = entry.streams.read().len();
-    limits.check_config(count, &config, streams.stream(&config.name))?;
+    limits.check_config(count, used::STREAM_BYTES, &config, streams.stream(&config.name))?;
     Ok(config)
 }
 

@@ -337,6 +337,7 @@ fn admit_beside(
     let old = consumers.find(new.effective_name()).and_then(|id| consumers.get(id));
     limits.check_config(
         limits.account_usage.consumers().max(0) as usize,
+        limits::CONSUMER_BYTES,
         new,
         old.map(|old| &**old.config()),
     )?;
