@@ -16,8 +16,10 @@ pub const INTENDED_PROBLEMS: &str = "myelin.dev/intended-problems";
 
 /// The options of a stream.
 pub const OF_STREAM: [&str; 2] = [DIRECT_GETS, INTENDED_PROBLEMS];
+/// The operator's mark on the stream or consumer of a resource.
+const OWNER: &str = "myelin.dev/owner";
 /// The keys that the operator and `myelin migrate` write.
-const OF_TOOLS: [&str; 3] = ["myelin.dev/owner", "myelin.dev/start", "myelin.dev/fenced"];
+const OF_TOOLS: [&str; 3] = [OWNER, "myelin.dev/start", "myelin.dev/fenced"];
 /// A longer key or kind is cut before it is compared and shown.
 const SHOWN_CHARS_MAX: usize = 64;
 /// The share of letter pairs that a suggested name must have in common with the unknown one.
@@ -26,6 +28,18 @@ const LIKENESS_MIN: f64 = 0.4;
 /// The options of a consumer.
 pub fn of_consumer() -> [&'static str; Extension::ALL.len() + 1] {
     std::array::from_fn(|index| Extension::ALL.get(index).map_or(INTENDED_PROBLEMS, |own| own.key()))
+}
+
+/// Gives an update those of the `options` in `present` that it omits, and takes out those that it empties. The operator's
+/// updates declare everything, so they keep none.
+pub fn keep_omitted(update: &mut Metadata, present: &Metadata, options: &[&str]) {
+    for (key, value) in options.iter().filter_map(|key| present.get_key_value(*key)) {
+        match update.get(key) {
+            Some(given) if given.is_empty() && !value.is_empty() => _ = update.remove(key),
+            None if !update.contains_key(OWNER) => _ = update.insert(key.clone(), value.clone()),
+            _ => {}
+        }
+    }
 }
 
 /// The kinds that the metadata marks as intended, or the names that are no kind.
@@ -116,6 +130,23 @@ mod tests {
         }
         for key in ["myelin.dev/ab", "myelin.dev/a_b_", "myelin.dev/C_d", "myelin_dev/a-b", "a_b", ""] {
             assert_eq!(normalized(&[(key, "v")]).unwrap(), format!("{key}=v"));
+        }
+    }
+
+    #[test]
+    fn an_omitted_option_stays_unless_the_operator_omits_it() {
+        let metadata = |entries: &[(&str, &str)]| {
+            Metadata::from_iter(entries.iter().map(|(key, value)| (key.to_string(), value.to_string())))
+        };
+        for (update, expected) in [
+            (&[("other", "2")][..], &[("other", "2"), (OPTION, "old")][..]),
+            (&[(OPTION, "new")], &[(OPTION, "new")]),
+            (&[(OPTION, "")], &[]),
+            (&[(OWNER, "a")], &[(OWNER, "a")]),
+        ] {
+            let mut update = metadata(update);
+            keep_omitted(&mut update, &metadata(&[(OPTION, "old"), ("gone", "1")]), &[OPTION]);
+            assert_eq!(update, metadata(expected));
         }
     }
 

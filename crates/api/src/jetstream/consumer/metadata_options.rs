@@ -62,20 +62,27 @@ impl ConsumerConfig {
 
     /// This configuration as an update that removes the options of `present` which it omits.
     pub fn removing_omitted(mut self, present: &Self) -> Self {
-        for option in omitted(&self, present) {
+        for option in omitted(&self, present).into_iter().filter(|own| own.update() == Update::Free) {
             self.metadata.insert(option.key().to_owned(), option.off());
         }
         self
     }
 
-    /// Makes this update remove the options of `present` whose fields its request sets to `""` or `0`. Decoding has
-    /// lost the difference between those and omitted ones.
-    pub fn remove_emptied(&mut self, present: &Self, request: &[u8]) {
+    /// Gives this update the options of `present` that its request omits, and makes it remove those whose fields the
+    /// request sets to `""` or `0`. Decoding has lost the difference between the two.
+    pub fn keep_omitted(&mut self, present: &Self, request: &[u8]) {
         for option in omitted(self, present) {
             if names_field(request, option.field()) {
                 self.metadata.insert(option.key().to_owned(), option.off());
+            } else {
+                // Every type reads its own text.
+                let _ = option.set(self, &option.value(present));
+                self.metadata.extend(
+                    present.metadata.get(option.key()).map(|own| (option.key().to_owned(), own.clone())),
+                );
             }
         }
+        option_keys::keep_omitted(&mut self.metadata, &present.metadata, &[option_keys::INTENDED_PROBLEMS]);
     }
 
     /// Restores the spellings that this update repeats, and that `present` stores without effect, where renaming them would
@@ -122,7 +129,7 @@ pub(super) fn is_repetition(config: &ConsumerConfig, present: &ConsumerConfig) -
 
 /// The options that `present` uses, and whose field `update` does not set.
 fn unset(update: &ConsumerConfig, present: &ConsumerConfig) -> Vec<Extension> {
-    removable().filter(|option| option.is_set(present) && !option.is_set(update)).collect()
+    Extension::ALL.into_iter().filter(|option| option.is_set(present) && !option.is_set(update)).collect()
 }
 
 /// The options that `update` would change without naming them.
@@ -136,8 +143,8 @@ fn omitted(update: &ConsumerConfig, present: &ConsumerConfig) -> Vec<Extension> 
     options
 }
 
-/// Refuses an update that omits an option, because its client probably does not know it. Keeping the option instead
-/// would bypass the checks of the requester's permissions and of cycles, which see only the request.
+/// Refuses an update that omits an option, which happens if that was added after [`ConsumerConfig::keep_omitted`]. Keeping
+/// it now would bypass the check of cycles.
 pub(super) fn check_omissions(update: &ConsumerConfig, present: &ConsumerConfig) -> Result<(), ApiError> {
     for option in unset(update, present) {
         // A value without effect would turn the option off.

@@ -144,7 +144,7 @@ fn create_on(ctx: Ctx, outgoing: &mut Outgoing, stream: &StreamEntry, mut reques
         if ctx.request.connection.is_some() || is_finalized {
             request.config.prefer_changed_forms(&present.config, &ctx.request.message.payload);
         }
-        request.config.remove_emptied(&present.config, &ctx.request.message.payload);
+        request.config.keep_omitted(&present.config, &ctx.request.message.payload);
     }
     let pending =
         match dead_letter_cycles::check_consumer(&ctx.request.account, &stream.name, &request.config) {

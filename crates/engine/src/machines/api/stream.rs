@@ -6,6 +6,7 @@ use std::time::Duration;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::Action;
 use api::jetstream::cluster::ClusterInfo;
+use api::jetstream::option_keys;
 use api::jetstream::request::{MsgDelete, MsgGet, Purge, StreamInfoDetails};
 use api::jetstream::response::{self, Paged, SUBJECTS_LIMIT};
 use api::jetstream::staging::{Import, Imported, is_staged};
@@ -77,10 +78,18 @@ pub(super) fn update(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
         Stage::HasConsumers(consumers) => consumers.clone(),
         _ => ctx.stream(name).map(|stream| stream.consumer_configs()).unwrap_or_default(),
     };
-    let change = match ctx.stream_request() {
-        Ok(request) => ctx.stream_change(name, StreamChange::Update(request, consumers)),
+    let mut request = match ctx.stream_request() {
+        Ok(request) => request,
         Err(error) => return ctx.answer::<response::StreamUpdate>(outgoing, Err(error)),
     };
+    if let Ok(present) = ctx.stream(name) {
+        option_keys::keep_omitted(
+            &mut request.config.metadata,
+            &present.config().metadata,
+            &option_keys::OF_STREAM,
+        );
+    }
+    let change = ctx.stream_change(name, StreamChange::Update(request, consumers));
     let name = name.to_owned();
     ctx.change(change, |ctx, outgoing, result| match result {
         Ok(_) if ctx.shared.config.clustered => {
