@@ -1,8 +1,8 @@
 //! The shared handle of a client connection.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use budget::Holder;
@@ -129,6 +129,8 @@ pub struct Client {
     pub identity: Mutex<Identity>,
     /// Set if the client speaks MQTT.
     pub mqtt: Option<Box<super::MqttClient>>,
+    /// Its description as a [worker](super::worker), from its first pull request on.
+    pub(super) worker: OnceLock<Box<[u8]>>,
     binding: Mutex<Option<Arc<Binding>>>,
     /// Incremented with each new binding, so that the read task can detect changes without a lock.
     binding_epoch: AtomicU32,
@@ -156,6 +158,7 @@ impl Client {
             subscriptions: Mutex::default(),
             identity: Mutex::default(),
             mqtt: None,
+            worker: OnceLock::new(),
             binding: Mutex::default(),
             binding_epoch: AtomicU32::new(0),
             headers: AtomicBool::new(false),

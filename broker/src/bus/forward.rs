@@ -9,7 +9,7 @@ use super::accounts::request_info;
 use super::dispatch::Dispatch;
 use super::link::Outgoing;
 use super::routed_replies::Prefix;
-use super::{Kind, Leafnode, Link, Origin, Sink, latency, message_trace};
+use super::{Kind, Leafnode, Link, Origin, Sink, latency, message_trace, worker};
 use crate::base::clock;
 use crate::transport::outbound::Appended;
 
@@ -25,7 +25,10 @@ impl<'a> Dispatch<'a> {
         outgoing.subject_prefix = self.subject_prefix;
         outgoing.reply_prefix = self.reply_prefix;
         let appended = match &link.kind {
-            Kind::Route => link.write(&Outgoing { origin: self.leaf_cluster(), ..outgoing }, queues),
+            Kind::Route => {
+                let worker = self.worker().filter(|_| link.agreement.names_workers);
+                link.write(&Outgoing { origin: self.leaf_cluster(), worker, ..outgoing }, queues)
+            }
             Kind::Leafnode(leaf) => self.write_to_leaf((link, leaf), &outgoing, queues),
             Kind::Gateway(gateway) => {
                 let is_addressed = !queues.is_empty() || self.subject_prefix.is_some();
@@ -86,6 +89,14 @@ impl<'a> Dispatch<'a> {
             }
         }
         is_sent
+    }
+
+    /// The local client that has sent the message, if that is a pull request.
+    #[inline]
+    fn worker(&self) -> Option<&'a [u8]> {
+        let client = self.origin.client().filter(|_| worker::is_pull(self.routed_by))?;
+        let is_own = client.binding().is_some_and(|binding| std::ptr::eq(&*binding.account, self.account));
+        Some(worker::describe(client, is_own))
     }
 
     /// The cluster of the leafnode that published the message in this account.

@@ -67,6 +67,8 @@ pub struct Agreement {
     pub marks_leafnodes: bool,
     /// Negotiated version of peer frames.
     pub frame_version: Option<u32>,
+    /// The peer understands `WORKER`.
+    pub names_workers: bool,
     /// Whether the connection uses TLS.
     pub tls: bool,
 }
@@ -84,6 +86,7 @@ impl Agreement {
             origin_unsub: false,
             marks_leafnodes: false,
             frame_version: None,
+            names_workers: false,
             tls: false,
         }
     }
@@ -95,6 +98,8 @@ pub(super) struct Outgoing<'a> {
     pub(super) account: &'a str,
     /// For a route, the cluster of the leafnode that published it.
     pub(super) origin: Option<&'a [u8]>,
+    /// For a route, the [client](super::worker) that has sent this pull request.
+    pub(super) worker: Option<&'a [u8]>,
     pub(super) subject_prefix: Option<&'a Prefix>,
     pub(super) subject: &'a [u8],
     pub(super) reply_prefix: Option<&'a Prefix>,
@@ -114,6 +119,7 @@ impl<'a> Outgoing<'a> {
         Self {
             account,
             origin: None,
+            worker: None,
             subject_prefix: None,
             subject: routed_by,
             reply_prefix: None,
@@ -188,6 +194,8 @@ pub struct Link {
     frames_sent: Received,
     /// The peer's subscriptions.
     pub interest: Mutex<RemoteInterest>,
+    /// The description in the peer's `WORKER` line, while the message after it is delivered. Otherwise it is empty.
+    pub worker: Mutex<Vec<u8>>,
     /// Set under the lock of `interest`, which then stays empty.
     pub(super) is_detached: AtomicBool,
     /// The hash of a route's server ID or of a gateway's name, as routed replies have it.
@@ -238,6 +246,7 @@ impl Link {
             received: Received::default(),
             frames_sent: Received::default(),
             interest: Mutex::default(),
+            worker: Mutex::default(),
             permissions: RwLock::default(),
             denies_exports: AtomicBool::new(false),
             are_permissions_changing: AtomicBool::new(false),
@@ -421,6 +430,11 @@ impl Link {
         let (header_len, payload) =
             if self.agreement.headers { (header_len, payload) } else { (0, &payload[header_len..]) };
         self.out.append_message(payload, |buffer| {
+            if let Some(worker) =
+                outgoing.worker.filter(|own| own.len() + LINE_SYNTAX_BYTES < self.line_max.load(Relaxed))
+            {
+                encode::worker(buffer, worker);
+            }
             let envelope =
                 encode::Envelope { subject, reply, stored_subject, header_len, total_len: payload.len() };
             encode::message(buffer, self.line(account, origin), &envelope, queues.iter().copied());

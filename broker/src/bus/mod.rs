@@ -40,6 +40,7 @@ mod silence;
 mod sink;
 pub mod trace;
 mod websocket_client;
+pub mod worker;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};

@@ -168,7 +168,12 @@ impl bus::Handler for EngineHandler {
             Origin::Internal if self.is_in_system_account => Some(self.id),
             origin => origin.client_id(),
         };
-        self.inner.deliver(&self.message(delivery), client)
+        let message = self.message(delivery);
+        if bus::worker::is_pull(delivery.routed_by) && self.inner.is_catch_all() {
+            let (payload, header_len) = bus::worker::with_header(delivery);
+            return self.inner.deliver(&engine::Message { header_len, payload: &payload, ..message }, client);
+        }
+        self.inner.deliver(&message, client)
     }
 
     fn check(&self, delivery: &Delivery<'_>) -> Option<StreamCheck> {

@@ -112,6 +112,8 @@ pub struct Session<D> {
     frame: Option<(Vec<u8>, usize)>,
     /// The buffer starts with a message that the driver has not admitted yet.
     is_throttled: bool,
+    /// The link has the worker of the next message.
+    has_worker: bool,
     ping_sent: Option<Instant>,
     first_ping: Duration,
 }
@@ -134,6 +136,7 @@ impl<D: Driver> Session<D> {
             flow_control: FlowControl::new(window),
             frame: None,
             is_throttled: false,
+            has_worker: false,
             ping_sent: None,
             first_ping: FIRST_PING,
         }
@@ -199,7 +202,11 @@ impl<D: Driver> Session<D> {
                         break Flow::Continue;
                     }
                     received.add(message.payload.len());
-                    (self.driver.message(&mut self.context, &message), consumed)
+                    let flow = self.driver.message(&mut self.context, &message);
+                    if std::mem::take(&mut self.has_worker) {
+                        self.context.link.worker.lock().clear();
+                    }
+                    (flow, consumed)
                 }
                 Ok(Step::Op { op, consumed }) => (self.handle(&op), consumed),
                 Ok(Step::NeedMore { .. }) => break Flow::Continue,
@@ -258,6 +265,10 @@ impl<D: Driver> Session<D> {
                 return self
                     .context
                     .violation("FRAME, FLOW or CREDIT was not negotiated", error::UNKNOWN_OPERATION);
+            }
+            Op::Worker(description) => {
+                description.trim_ascii().clone_into(&mut link.worker.lock());
+                self.has_worker = true;
             }
             Op::Ok => {}
             _ => return self.driver.operation(&mut self.context, op),

@@ -185,6 +185,7 @@ impl Handshake {
             origin_unsub: info.lnocu || info.ln,
             marks_leafnodes: info.ln,
             frame_version,
+            names_workers: info.myelin_workers,
             tls: self.wire.out.is_tls(),
         };
         let mut route = Link::new(self.wire.id, self.wire.peer, Arc::clone(&self.wire.out), agreement);

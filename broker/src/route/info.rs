@@ -31,6 +31,7 @@ pub(super) fn for_route(service: &RouteService, slot: &Slot) -> Info {
         jetstream: template.jetstream,
         domain: template.domain,
         myelin_frames: Some(FRAME_VERSIONS),
+        myelin_workers: true,
         myelin_cluster_id: routes.cluster_id(),
         cluster: name.name,
         cluster_dynamic: name.dynamic,

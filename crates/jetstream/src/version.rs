@@ -132,6 +132,14 @@ features! {
         /// Carrying the client of an imported pull request through a leader change
         PullRequesters,
     }
+    6: {
+        /// Fairness keys
+        FairnessKeys,
+        /// Holding back more than 65,536 messages for their keys, and dropping those that a new filter excludes
+        LargeBacklogs,
+        /// Jobs that are still known to wait for a retry after a leader change
+        RetryStates,
+    }
 }
 
 /// The feature that a consumer option needs; `None` if the first release with replication has it.
@@ -141,6 +149,7 @@ fn feature_of(extension: Extension) -> Option<Feature> {
         Extension::DeadLetterSubject | Extension::AckPendingPerSubject => None,
         Extension::OrderingKey => Some(Feature::OrderingKeys),
         Extension::Deadline => Some(Feature::Deadlines),
+        Extension::FairnessKey => Some(Feature::FairnessKeys),
     }
 }
 
@@ -148,7 +157,7 @@ impl ClusterVersion {
     /// The last version that becomes active as soon as all servers support it. Later ones need a finalization.
     pub const UNFINALIZED_MAX: Self = Self(3);
     /// The highest version that this release supports.
-    pub const LATEST: Self = Self(5);
+    pub const LATEST: Self = Self(6);
 
     /// Whether every server of this version has the feature.
     #[inline]
@@ -252,7 +261,7 @@ mod tests {
     const PAGE: &str = "../../docs/reference/releases.md";
     const HEADING: &str = "| Version | Features |\n|---|---|\n";
     /// Each released version with its number of features. A release adds its own.
-    const RELEASED: [(u8, usize); 3] = [(2, 2), (3, 14), (4, 11)];
+    const RELEASED: [(u8, usize); 4] = [(2, 2), (3, 14), (4, 11), (5, 14)];
 
     /// `UPDATE=1` rewrites the table.
     #[test]
@@ -292,7 +301,9 @@ mod tests {
             }
             let feature = feature_of(extension);
             let is_released = |own: Feature| RELEASED.iter().any(|(version, _)| own.since().0 == *version);
-            let is_new = |own: Feature| extension == Extension::OrderingKey || !is_released(own);
+            let is_new = |own: Feature| {
+                matches!(extension, Extension::OrderingKey | Extension::Deadline) || !is_released(own)
+            };
             assert!(
                 feature.is_some_and(is_new) && !taken.contains(&feature),
                 "add a feature for {} to `features!`, and return it from `feature_of`",

@@ -32,6 +32,8 @@ const ACK_BYTES: u64 = 96;
 const PULL_BYTES: u64 = 256;
 /// Memory per message in the index of ordering keys, if each has a key of its own.
 pub(crate) const KEYED_BYTES: usize = 96;
+/// Memory per parked message whose key has others too.
+pub(crate) const PARKED_BYTES: usize = 10;
 
 /// Whether a consumer with this many unacknowledged deliveries or parked messages may add one.
 pub(crate) fn may_hold_more(limits: &Limits, messages: usize) -> bool {
@@ -67,13 +69,14 @@ pub(crate) fn check_initial_values(limits: &Limits, bytes: u64) -> Result<(), Ap
 pub(crate) struct Standby(Option<Box<Permit>>);
 
 impl Standby {
-    /// Sets it from the pending acks and the messages with ordering keys, and the bytes of replayed jobs and initial
+    /// Sets it from the pending acks and the bytes of keys, replayed jobs and initial
     /// values. Small consumers are not charged.
     #[inline]
-    pub(crate) fn set(&mut self, limits: &Limits, acks: usize, keyed: usize, replayed: usize, initial: u64) {
-        if acks.max(keyed) > ACKS_FREE || replayed > 0 || initial > ACKS_FREE as u64 * ACK_BYTES {
+    pub(crate) fn set(&mut self, limits: &Limits, acks: usize, keys: usize, replayed: usize, initial: u64) {
+        if acks.max(keys / KEYED_BYTES) > ACKS_FREE || replayed > 0 || initial > ACKS_FREE as u64 * ACK_BYTES
+        {
             let permit = self.0.get_or_insert_with(|| Box::new(limits.permit(Purpose::Clients)));
-            permit.set(acks as u64 * ACK_BYTES + (keyed * KEYED_BYTES + replayed) as u64 + initial);
+            permit.set(acks as u64 * ACK_BYTES + (keys + replayed) as u64 + initial);
         } else {
             self.0 = None;
         }

@@ -13,8 +13,8 @@ use crate::mode::Mode;
 use crate::step::{Action, BRIEF, LETTERS, Origin, Step};
 use crate::view::{View, is_blocked, is_filtered, is_ordered, origins};
 
-const MYELIN_OPTIONS: [&str; 4] =
-    ["ordering_key", "max_ack_pending_per_subject", "deadline", "dead_letter_subject"];
+const MYELIN_OPTIONS: [&str; 5] =
+    ["ordering_key", "fairness_key", "max_ack_pending_per_subject", "deadline", "dead_letter_subject"];
 
 type Reason = Option<&'static str>;
 

@@ -72,7 +72,7 @@ fn check_op(op: &PeerOp<'_>, limits: &PeerLimits) {
             assert!(text.len() <= limits.control_line_max);
         }
         PeerOp::Frame { size } => assert!(*size <= FRAME_BYTES_MAX && limits.link == Link::Route),
-        PeerOp::Credit { .. } => assert_eq!(limits.link, Link::Route),
+        PeerOp::Credit { .. } | PeerOp::Worker(_) => assert_eq!(limits.link, Link::Route),
         PeerOp::Flow { .. } => assert_ne!(limits.link, Link::Leaf),
         PeerOp::Ping | PeerOp::Pong | PeerOp::Ok => {}
     }

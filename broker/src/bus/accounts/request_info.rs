@@ -9,6 +9,7 @@ use protocol::mqtt::headers::remove_user_property;
 
 use crate::base::convert::time;
 use crate::bus::client_snapshot::requester_info;
+use crate::bus::worker::is_pull;
 use crate::bus::{Bus, Leafnode, Link, Message, Origin};
 
 /// Name of the header.
@@ -17,8 +18,6 @@ pub(super) const NAME: &[u8] = b"Nats-Request-Info";
 const VERSION: &[u8] = b"NATS/1.0\r\n";
 /// End of a reply whose requestor has to be known as it was.
 const FAST_BATCH_SUFFIX: &[u8] = b".$FI";
-/// Pull requests, without and with a domain.
-const PULLS: [&[u8]; 2] = [b"$JS.API.CONSUMER.MSG.NEXT.>", b"$JS.*.API.CONSUMER.MSG.NEXT.>"];
 
 /// The local client or leafnode that sent a request.
 #[derive(Debug, Clone, Copy)]
@@ -84,10 +83,6 @@ fn first(requester: Option<Requester<'_>>, request: &Request<'_>) -> ClientInfo 
         }
     }
     info
-}
-
-fn is_pull(subject: &[u8]) -> bool {
-    subject.starts_with(b"$JS.") && PULLS.iter().any(|pattern| subject::matches(subject, pattern))
 }
 
 /// The account and round-trip time of a local client or leafnode.

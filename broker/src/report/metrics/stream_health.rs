@@ -17,7 +17,7 @@ const PROBLEMS_MAX: usize = 200;
 
 type Series = (&'static str, &'static str, &'static str, fn(&ConsumerHealth) -> Option<f64>);
 
-const CONSUMER: [Series; 5] = [
+const CONSUMER: [Series; 12] = [
     (
         "oldest_unfinished_seconds",
         "gauge",
@@ -34,6 +34,30 @@ const CONSUMER: [Series; 5] = [
         Some(own.terminated.count as f64)
     }),
     ("dead_letters_total", "counter", "Dead letters stored", |own| Some(own.dead_lettered.count as f64)),
+    ("running_jobs", "gauge", "Messages that a worker has", |own| {
+        Some(own.jobs.as_ref()?.running.count as f64)
+    }),
+    ("retrying_jobs", "gauge", "Messages that wait for their retry", |own| {
+        Some(own.jobs.as_ref()?.retrying.count as f64)
+    }),
+    (
+        "unknown_jobs",
+        "gauge",
+        "Messages that an earlier leader has delivered, and which run or wait for a retry",
+        |own| Some(own.jobs.as_ref()?.unknown as f64),
+    ),
+    ("oldest_waiting_seconds", "gauge", "Age of the oldest message that was never delivered", |own| {
+        Some(own.jobs.as_ref()?.waiting.oldest?.duration().as_secs_f64())
+    }),
+    ("finished_total", "counter", "Messages that clients have finished under the current leader", |own| {
+        Some(own.finished as f64)
+    }),
+    ("naks_total", "counter", "Attempts that have ended with a NAK under the current leader", |own| {
+        Some(own.jobs.as_ref()?.naked as f64)
+    }),
+    ("timeouts_total", "counter", "Attempts whose ack wait has ended under the current leader", |own| {
+        Some(own.jobs.as_ref()?.timed_out as f64)
+    }),
 ];
 
 /// An account and a problem without its text.

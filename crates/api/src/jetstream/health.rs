@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::jobs::Jobs;
 use super::policy;
 use super::response::Body;
 use crate::duration::Nanos;
@@ -95,6 +96,8 @@ policy! {
         AheadOfStream = "AheadOfStream",
         /// A `myelin.dev/` metadata key has no effect.
         UnknownOption = "UnknownOption",
+        /// Most of the recent attempts have ended with a NAK or a timeout.
+        Failing = "Failing",
         /// The consumer is paused.
         Paused = "Paused",
         /// A kind of a later release.
@@ -111,6 +114,9 @@ pub struct Problem {
     pub severity: Severity,
     /// Its kind.
     pub kind: Kind,
+    /// Only in the answer to a user of the system account, which covers all accounts.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub account: String,
     /// Empty for a problem of the account.
     #[serde(skip_serializing_if = "is_zero")]
     pub stream: String,
@@ -152,6 +158,9 @@ pub struct ConsumerHealth {
     pub terminated: Tally,
     /// Messages whose dead letter is stored.
     pub dead_lettered: Tally,
+    /// `None` from a follower or an earlier release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub jobs: Option<Box<Jobs>>,
     /// Worst first.
     pub problems: Vec<Problem>,
 }

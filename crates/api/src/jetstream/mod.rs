@@ -12,6 +12,7 @@ pub mod consumer;
 pub mod dead_letters;
 pub mod decode;
 pub mod health;
+pub mod jobs;
 pub mod limits;
 pub mod metadata;
 pub mod name;

@@ -178,6 +178,10 @@ pub struct ConsumerSpec {
     /// Myelin servers and ackPolicy explicit.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub ordering_key: String,
+    /// Shares the workers evenly between the values of this key: `subject`, or subject tokens such as `tokens:2`.
+    /// Jobs that wait for a retry then hold up only their own key. Requires Myelin servers and ackPolicy explicit.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub fairness_key: String,
     /// Maximum number of unacknowledged messages per subject, or per key with orderingKey, where it defaults
     /// to 1. Requires Myelin servers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -302,6 +306,7 @@ impl Default for ConsumerSpec {
             mem_storage: false,
             dead_letter_subject: String::new(),
             ordering_key: String::new(),
+            fairness_key: String::new(),
             deadline: None,
             max_ack_pending_per_subject: None,
             metadata: BTreeMap::new(),

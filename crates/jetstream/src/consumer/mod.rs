@@ -48,7 +48,7 @@ pub use subjects::{AckSubject, AckTokens, FlowControlSubject};
 
 use state::committed::Committed;
 use state::definition::Definition;
-use state::progress::State;
+use state::progress::{Holder, State};
 use state::replays::Replays;
 use state::report::Report;
 
@@ -157,7 +157,7 @@ impl Consumer {
         } else {
             state.delivered.stream
         };
-        state.held(0..=done).min().unwrap_or_else(|| done.saturating_add(1))
+        state.first_held().filter(|first| *first <= done).unwrap_or_else(|| done.saturating_add(1))
     }
 
     /// Whether it needs a matching message once the leader's changes have committed.
@@ -206,7 +206,7 @@ impl Consumer {
                 .next()
                 .map(|own| (own.count, ctx.now().saturating_since(own.at)))
                 .unwrap_or_default(),
-            is_delayed: pending.values().next().is_some_and(|own| own.at > ctx.now()),
+            is_retrying: pending.values().next().is_some_and(|own| own.holder == Holder::RETRY),
             holds_exhausted: exhausted.unacked() > 0,
             is_queue: ctx.facts.config.retention != Retention::Limits,
         }
@@ -234,11 +234,11 @@ impl Consumer {
         let state = self.committed.state();
         let (pending, parked) =
             if self.leader.is_some() { (0, 0) } else { (state.pending.len(), state.parked.len()) };
-        let keyed = if self.committed.definition().settings.limits_keys() { pending + parked } else { 0 };
+        let keys = self.committed.definition().settings.key_bytes(pending, parked);
         self.standby.set(
             limits,
             pending,
-            keyed,
+            keys,
             state.replays().map_or(0, Replays::bytes),
             self.initial_bytes(),
         );
@@ -461,6 +461,6 @@ mod tests {
     fn an_idle_leader_is_small() {
         let config = size_of::<ConsumerConfig>();
         let sizes = [size_of::<Consumer>(), size_of::<Leader>(), size_of::<Definition>(), config];
-        assert!(sizes.iter().sum::<usize>() <= 1_672, "{sizes:?}");
+        assert!(sizes.iter().sum::<usize>() <= 1_744, "{sizes:?}");
     }
 }

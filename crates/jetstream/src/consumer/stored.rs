@@ -13,7 +13,7 @@ use super::state::backup::{self, DocumentError};
 use super::state::checkpoint::{self, StateError};
 use super::state::committed::Committed;
 use super::state::definition::Definition;
-use super::state::progress::{InitialValues, Position, State};
+use super::state::progress::{InitialValues, PARKED_LISTED_MAX, Position, State};
 use crate::snapshot::document::{ConsumerDocument, ConsumerState};
 use crate::{ClusterVersion, Feature};
 
@@ -98,10 +98,13 @@ impl Consumer {
         self.committed.rewrite(|_, state| backup::import_unfinished(state, store, pending, exhausted))
     }
 
-    /// Drops a restored signing key that this version cannot store. Replayed jobs are refused instead.
+    /// Drops a restored signing key that this version cannot store. Replayed jobs and a large backlog are refused instead.
     pub(crate) fn fit_to(&mut self, version: ClusterVersion) -> Result<(), ApiError> {
         if self.committed.state().has_replayed_jobs() {
             version.require(Feature::Replays, "a consumer with replayed dead letters")?;
+        }
+        if self.committed.state().parked.len() > PARKED_LISTED_MAX {
+            version.require(Feature::LargeBacklogs, "a consumer with this many held-back messages")?;
         }
         if !version.allows(Feature::Replays) {
             self.committed.rewrite(|_, state| {

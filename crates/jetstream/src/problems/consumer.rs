@@ -10,6 +10,7 @@ use api::duration::{Nanos, uptime_text};
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig, ConsumerInfo};
 use api::jetstream::health::Severity::{Critical, Info, Warning};
 use api::jetstream::health::{ConsumerHealth, Kind, Problem};
+use api::jetstream::jobs::Jobs;
 use api::jetstream::option_keys;
 
 use super::found::{Found, STALL, is_recent, messages, percent};
@@ -17,6 +18,10 @@ use super::trend::Trend;
 
 /// Without a deadline, a shorter wait is never reported.
 const WAIT_MAX: Duration = Duration::from_mins(5);
+/// Fewer failed attempts are never reported.
+const FAILURES_MIN: u64 = 10;
+/// Each job that asks for one delay fails half of its attempts, so only a larger share is reported.
+const FAILING_PERCENT: u64 = 67;
 
 /// What a consumer's leader has measured of its backlog.
 #[derive(Debug, Clone, Copy, Default)]
@@ -24,6 +29,8 @@ pub(crate) struct Waits {
     /// The age of the oldest message that was never delivered. `None` while it is read from disk.
     pub(crate) undelivered: Option<Nanos>,
     pub(crate) trend: Trend,
+    /// A fair consumer has no memory for the keys of its newest messages.
+    pub(crate) lacks_memory: bool,
 }
 
 /// What the rules need beyond a consumer's info and health.
@@ -34,8 +41,8 @@ pub(crate) struct ConsumerFacts {
     pub(crate) last_sequence: u64,
     /// The deliveries of the oldest unacknowledged message, and the time since its ack wait began.
     pub(crate) oldest_delivery: (u32, Duration),
-    /// That message waits for a delayed redelivery.
-    pub(crate) is_delayed: bool,
+    /// That message waits for its retry.
+    pub(crate) is_retrying: bool,
     /// Exhausted messages are still in the stream.
     pub(crate) holds_exhausted: bool,
     /// The stream keeps only unfinished work.
@@ -50,7 +57,7 @@ impl ConsumerFacts {
 
     /// Whether that message is anything but a first attempt that is still running.
     fn is_stuck(&self, config: &ConsumerConfig) -> bool {
-        self.oldest_delivery.0 > 1 || self.is_delayed || self.is_overdue(config)
+        self.oldest_delivery.0 > 1 || self.is_retrying || self.is_overdue(config)
     }
 
     /// The longest wait of a message. A job that runs does not wait, nor one whose retries `max_deliver` will end.
@@ -80,6 +87,10 @@ pub(crate) fn of_consumer(
         check_progress(&mut found, info, config, health, facts);
     }
     if !config.deadline.is_zero() {
+        found.problems.iter_mut().filter(|own| own.severity == Warning).for_each(|own| own.severity = Info);
+    }
+    health.jobs.iter().for_each(|jobs| check_failures(&mut found, jobs, health));
+    if !config.deadline.is_zero() {
         check_deadline(&mut found, info, config, facts.longest_wait(config, health));
     }
     // A delivery can run ahead of its message's commit.
@@ -99,20 +110,64 @@ pub(crate) fn of_consumer(
     found.worst_first()
 }
 
-/// Replaces the verdict of the warnings about its progress.
+/// The problem ends with the last job that is being retried. Workers that have gone have a problem of their own.
+fn check_failures(found: &mut Found<'_>, jobs: &Jobs, health: &ConsumerHealth) {
+    let Jobs { recent_attempts: attempts, recent_failures: failures, naked, timed_out, .. } = *jobs;
+    if failures >= FAILURES_MIN
+        && failures * 100 >= attempts * FAILING_PERCENT
+        && jobs.retrying.count + health.retrying > 0
+        && !found.problems.iter().any(|own| matches!(own.kind, Kind::NoReaders | Kind::Stalled))
+    {
+        let remedy = if timed_out > naked {
+            "Most have timed out. Check that the workers run, and raise ack_wait or let them send progress."
+        } else {
+            "Most have got a NAK. The workers' logs should say why."
+        };
+        let retrying = messages(jobs.retrying.count);
+        let detail = format!(
+            "{failures} of the last {attempts} attempts have failed, with {retrying} waiting for a retry. {remedy}"
+        );
+        found.add(Warning, Kind::Failing, detail);
+    }
+}
+
+/// The remedy for a missed deadline follows from the first of these problems that the consumer has.
+const DEADLINE_CAUSES: [(Kind, &str); 7] = [
+    (Kind::Paused, "Resume the consumer"),
+    (Kind::NoReaders, "No worker asks for messages. Start workers"),
+    (Kind::Stalled, "The workers do not answer. Restart them"),
+    (
+        Kind::AckLimitReached,
+        "max_ack_pending is reached, so more workers would not help. See AckLimitReached",
+    ),
+    (Kind::Failing, "Most attempts fail, so more workers would not help. See Failing"),
+    (Kind::Blocked, "Too many messages are held back. See Blocked"),
+    (Kind::KeyBlocked, "It waits for its ordering key, so more workers would not help. See KeyBlocked"),
+];
+
+/// The remedy if none of those explains the wait.
+fn backlog_remedy(info: &ConsumerInfo, config: &ConsumerConfig) -> &'static str {
+    match (info.num_waiting > 0, config.fairness_key.is_empty()) {
+        (false, true) => "Add workers, or set a fairness key if one tenant's jobs hold up the others",
+        (false, false) => "Add workers",
+        (true, _) => "Workers are asking for messages, so look for jobs that fail or wait for their key",
+    }
+}
+
 fn check_deadline(
     found: &mut Found<'_>,
     info: &ConsumerInfo,
     config: &ConsumerConfig,
     wait: Option<Duration>,
 ) {
-    found.problems.iter_mut().filter(|own| own.severity == Warning).for_each(|own| own.severity = Info);
     // A message from before the consumer has not waited for it.
     match wait.map(|wait| wait.min(info.ts.saturating_since(info.created))) {
         None => found.add(Info, Kind::Unchecked, "Its oldest message is being read from disk.".into()),
         Some(wait) if wait > config.deadline.duration() => {
             let [wait, deadline] = [wait, config.deadline.duration()].map(uptime_text);
-            let remedy = if info.paused { "Resume the consumer" } else { "Start or add workers" };
+            let cause =
+                DEADLINE_CAUSES.iter().find(|(kind, _)| found.problems.iter().any(|own| own.kind == *kind));
+            let remedy = cause.map_or_else(|| backlog_remedy(info, config), |(_, remedy)| remedy);
             let detail =
                 format!("A message has waited for {wait}, and the deadline is {deadline}. {remedy}.");
             found.add(Critical, Kind::DeadlineMissed, detail);
@@ -172,6 +227,11 @@ fn check_losses(found: &mut Found<'_>, info: &ConsumerInfo, health: &ConsumerHea
 }
 
 fn check_keys(found: &mut Found<'_>, info: &ConsumerInfo, config: &ConsumerConfig, facts: ConsumerFacts) {
+    if facts.waits.lacks_memory {
+        let detail = "It has no memory for a longer backlog, so its newest messages get no turn until older ones are \
+                      finished. Raise max_working_memory if it is set, or else the memory limit.";
+        return found.add(Critical, Kind::Blocked, detail.into());
+    }
     let Some(keys) = &info.subjects_ack_pending else { return };
     if keys.is_blocked {
         found.add(
@@ -188,6 +248,28 @@ fn check_keys(found: &mut Found<'_>, info: &ConsumerInfo, config: &ConsumerConfi
     }
 }
 
+/// Why `max_ack_pending` is a problem: retries keep workers idle, or the jobs in flight are stuck.
+fn ack_limit_cause(
+    info: &ConsumerInfo,
+    config: &ConsumerConfig,
+    health: &ConsumerHealth,
+    is_stuck: bool,
+) -> Option<String> {
+    let retrying =
+        health.jobs.as_ref().filter(|_| config.fairness_key.is_empty()).map_or(0, |jobs| jobs.retrying.count);
+    let has_waited = health.jobs.as_ref().is_some_and(|jobs| {
+        let patience = if config.deadline.is_zero() { STALL } else { STALL.min(config.deadline.duration()) };
+        jobs.waiting.oldest.is_none_or(|age| age.duration() > patience)
+    });
+    if percent(retrying, config.max_ack_pending) > 50 && (is_stuck || has_waited && info.num_waiting > 0) {
+        return Some(format!(
+            "{retrying} of those only wait for a retry. Repair their cause, raise the limit, or set a fairness key, \
+             under which they hold up only their own key."
+        ));
+    }
+    is_stuck.then(|| "Check why the workers do not acknowledge, or raise the limit.".into())
+}
+
 fn check_progress(
     found: &mut Found<'_>,
     info: &ConsumerInfo,
@@ -196,12 +278,15 @@ fn check_progress(
     facts: ConsumerFacts,
 ) {
     let (backlog, unacked) = (info.num_pending, info.num_ack_pending.unsigned_abs());
+    let failed = health.jobs.as_ref().map_or(0, |jobs| jobs.retrying.count + jobs.given_up);
+    let limited = if config.fairness_key.is_empty() { unacked } else { unacked.saturating_sub(failed) };
     let since = |time: Option<Time>| info.ts.saturating_since(time.unwrap_or(info.created));
     let idle = since(info.delivered.last_active).min(since(info.ack_floor.last_active));
     // Only an old message has to be read from disk.
     let is_old = health.oldest_unfinished.is_none_or(|age| age.duration() > STALL);
     let is_unread = if config.is_pull() { info.num_waiting == 0 && unacked == 0 } else { !info.push_bound };
-    let silence = if facts.is_delayed && backlog > 0 { idle } else { idle.min(facts.oldest_delivery.1) };
+    let silence = if facts.is_retrying && backlog > 0 { idle } else { idle.min(facts.oldest_delivery.1) };
+    let is_silent = since(info.ack_floor.last_active) > STALL;
     let is_overdue = silence > STALL + config.ack_wait.duration();
     if backlog + unacked > 0 && is_unread && (info.delivered.consumer_seq == 0 || is_old && idle > STALL) {
         let waiting = messages(backlog + unacked);
@@ -225,16 +310,13 @@ fn check_progress(
         );
         found.add(Warning, Kind::Stalled, detail);
     } else if backlog > 0
-        && is_old
-        && facts.is_stuck(config)
-        && percent(unacked, config.max_ack_pending) >= 100
-        && since(info.ack_floor.last_active) > STALL
+        && percent(limited, config.max_ack_pending) >= 100
+        && let Some(cause) =
+            ack_limit_cause(info, config, health, is_old && facts.is_stuck(config) && is_silent)
     {
-        found.add(
-            Warning,
-            Kind::AckLimitReached,
-            format!("{} waiting, because max_ack_pending ({unacked}) is reached.", messages(backlog)),
-        );
+        let detail =
+            format!("{} waiting, because max_ack_pending ({limited}) is reached. {cause}", messages(backlog));
+        found.add(Warning, Kind::AckLimitReached, detail);
     } else if let Some(wait) = facts.longest_wait(config, health)
         // A message may wait for as long as the job before it may take.
         && wait > WAIT_MAX.max(config.ack_wait.duration())
@@ -314,11 +396,11 @@ mod tests {
             let info: ConsumerInfo = document(changes.clone(), defaults);
             let undelivered = info.health.as_ref().unwrap().oldest_unfinished;
             let facts = ConsumerFacts {
-                waits: Waits { undelivered, trend: Trend::Unknown },
+                waits: Waits { undelivered, ..Waits::default() },
                 last_sequence: 0,
                 oldest_delivery: (deliveries, Duration::from_secs(seconds)),
                 holds_exhausted: false,
-                is_delayed: deliveries == 9,
+                is_retrying: deliveries == 9,
                 is_queue: true,
             };
             let found = of_consumer(&info, info.health.as_ref().unwrap(), facts);

@@ -28,6 +28,7 @@ impl Found<'_> {
             stream: self.stream.into(),
             consumer: self.consumer.into(),
             detail,
+            ..Problem::default()
         });
     }
 

@@ -4,9 +4,11 @@
 mod capacity;
 mod consumer;
 mod found;
+mod outcomes;
 mod stream;
 mod trend;
 
 pub(crate) use consumer::{ConsumerFacts, Waits, of_consumer};
+pub(crate) use outcomes::{Outcomes, RecentOutcomes};
 pub use stream::{Losses, add_to_stream, of_account};
 pub(crate) use trend::{Sample, Samples};

@@ -51,6 +51,12 @@ pub struct ConsumerState {
     /// When such a consumer was created, in Unix nanoseconds. A reset skips only messages from before then.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_per_subject_created: Option<i64>,
+    /// Replaces the other fields, which then stop before the first of very many parked messages. A Myelin extension.
+    #[serde(rename = "myelin_exact", skip_serializing_if = "Option::is_none")]
+    pub exact: Option<Box<Self>>,
+    /// Within `exact`, the parked messages, encoded as in a checkpoint.
+    #[serde(with = "api::binary", skip_serializing_if = "Vec::is_empty")]
+    pub held_back: Vec<u8>,
 }
 
 /// The state of a consumer's dead letters.

@@ -167,6 +167,9 @@ pub struct Info {
     /// Supported versions of peer frames. A Myelin extension, sent on routes only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub myelin_frames: Option<VersionRange>,
+    /// The server understands `WORKER`. A Myelin extension, sent on routes only.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub myelin_workers: bool,
     /// The id of the server's JetStream cluster. A Myelin extension, sent on routes only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub myelin_cluster_id: Option<u64>,

@@ -137,6 +137,13 @@ pub fn credit(out: &mut Vec<u8>, bytes: usize) {
     out.extend_from_slice(b"\r\n");
 }
 
+/// Appends the line that names the client of the next message.
+pub fn worker(out: &mut Vec<u8>, description: &[u8]) {
+    for part in [b"WORKER ".as_slice(), description, b"\r\n"] {
+        out.extend_from_slice(part);
+    }
+}
+
 /// A CONNECT line.
 pub fn connect(options: &ConnectOptions) -> Vec<u8> {
     let mut line = b"CONNECT ".to_vec();

@@ -89,6 +89,8 @@ pub enum PeerOp<'a> {
         /// Further bytes of headers and payloads that the peer may send before it slows its publishers.
         bytes: u32,
     },
+    /// `WORKER <description>`, a Myelin extension for routes. It names the client that has sent the next message.
+    Worker(&'a [u8]),
 }
 
 /// A message from another server.
@@ -144,6 +146,7 @@ enum Name {
     Frame,
     Flow,
     Credit,
+    Worker,
     Subscribe { leaf: bool },
     Unsubscribe { leaf: bool },
     Account { interest: bool },
@@ -182,6 +185,7 @@ const NAMES: &[Row<Name>] = &[
     (b"-ERR", After::Blank, Name::Err),
     (b"FLOW", After::Blank, Name::Flow),
     (b"CREDIT", After::Blank, Name::Credit),
+    (b"WORKER", After::Blank, Name::Worker),
 ];
 
 const WRONG_COUNT: ParseError = ParseError::BadArguments("wrong number of arguments");
@@ -208,6 +212,7 @@ pub fn parse<'a>(buf: &'a [u8], limits: &PeerLimits) -> Result<Step<'a>, ParseEr
             let bytes = Args::new(line).only().and_then(scan::number);
             PeerOp::Credit { bytes: bytes.ok_or(ParseError::BadArguments("bad or missing size"))? }
         }
+        Name::Worker => PeerOp::Worker(line),
         Name::Ping => PeerOp::Ping,
         Name::Pong => PeerOp::Pong,
         Name::Connect => PeerOp::Connect(line),
@@ -227,7 +232,7 @@ fn check_link(name: Name, link: Link) -> Result<(), ParseError> {
         Name::Message(Form::Plain) | Name::Subscribe { leaf: false } | Name::Unsubscribe { leaf: false } => {
             link != Link::Leaf
         }
-        Name::Frame | Name::Credit => link == Link::Route,
+        Name::Frame | Name::Credit | Name::Worker => link == Link::Route,
         Name::Flow => link != Link::Leaf,
         Name::Account { .. } => link == Link::Gateway,
         _ => true,

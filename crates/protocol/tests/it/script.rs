@@ -95,6 +95,7 @@ fn peer_op(op: &PeerOp<'_>) -> String {
         PeerOp::Info(json) => fields("info", &[("json", Some(json))]),
         PeerOp::Err(text) => fields("err", &[("text", Some(text))]),
         PeerOp::Frame { size } => format!("frame size={size}"),
+        PeerOp::Worker(description) => format!("worker {}", description.escape_ascii()),
         PeerOp::Credit { bytes } => format!("credit {bytes}"),
         PeerOp::Flow { account, subject, is_paused } => {
             format!("flow {} {} paused={is_paused}", account.escape_ascii(), subject.escape_ascii())

@@ -81,6 +81,7 @@ pub fn consumer(spec: &ConsumerSpec) -> Result<DesiredConsumer, SpecProblem> {
         mem_storage: spec.mem_storage,
         dead_letter_subject: spec.dead_letter_subject.clone(),
         ordering_key: spec.ordering_key.clone(),
+        fairness_key: spec.fairness_key.clone(),
         max_ack_pending_per_subject: spec.max_ack_pending_per_subject.unwrap_or(0),
         deadline: spec.deadline.as_ref().map_or(Ok(Nanos::ZERO), |own| nanos("deadline", own))?,
         metadata: metadata(&spec.metadata, &[])?,

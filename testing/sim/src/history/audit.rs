@@ -262,6 +262,23 @@ impl StreamHistory {
         Ok(())
     }
 
+    /// Whether a consumer's unfinished jobs include each that no client has received, and none with a confirmed ack.
+    fn has_all_jobs(&self, consumer: &ConsumerHistory, info: &ConsumerInfo, contents: &Contents) -> bool {
+        let jobs = || {
+            contents
+                .messages
+                .values()
+                .filter(|own| consumer.matches(&text(&own.subject)))
+                .map(|own| own.sequence)
+        };
+        let unfinished = info.num_pending as usize + info.num_ack_pending as usize;
+        // Deliveries can be lost unseen, and so use up `max_deliver`.
+        let is_limited = consumer.kind == ConsumerKind::DeadLetters;
+        let least = jobs().filter(|own| !is_limited && !consumer.delivered.contains(own)).count();
+        let most = jobs().filter(|own| !consumer.confirmed.contains_key(own)).count();
+        !consumer.is_stable() || (least..=most).contains(&unfinished)
+    }
+
     /// Counts the messages that a consumer has yet to deliver.
     pub(crate) fn check_pending(&self, info: &ConsumerInfo, contents: &Contents) -> Checked {
         let config = info.config.clone().unwrap_or_default();
@@ -275,7 +292,10 @@ impl StreamHistory {
         let count = matching.count() as u64
             + info.subjects_ack_pending.as_ref().map_or(0, |subjects| subjects.held_back);
         let may_skip = config.deliver_policy == DeliverPolicy::LastPerSubject;
-        let is_right = info.num_pending == count || (may_skip && info.num_pending < count);
+        let is_right = match self.consumers.get(&info.name).filter(|own| own.was_fair) {
+            Some(fair) => info.num_pending >= count && self.has_all_jobs(fair, info, contents),
+            None => info.num_pending == count || (may_skip && info.num_pending < count),
+        };
         ensure!(
             is_right || self.is_damaged,
             Pending,

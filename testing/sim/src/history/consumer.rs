@@ -47,6 +47,8 @@ pub(crate) struct ConsumerHistory {
     pub(crate) existence: Existence,
     /// It existed at the last audit.
     pub(crate) was_audited: bool,
+    /// A fairness key was requested, so it may have passed messages that it has yet to deliver.
+    pub(crate) was_fair: bool,
     /// A different filter was requested.
     pub(crate) is_refiltered: bool,
     /// The removal of its filters was requested. As on nats-server, it may then overlap others on a work queue.

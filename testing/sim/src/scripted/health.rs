@@ -128,6 +128,9 @@ fn healthy() -> Vec<Setup> {
             .consumer(long_jobs("max_ack_pending", json!(1))),
         queue("second-attempts-succeed")
             .answers(|_, delivery| if delivery == 1 { "-NAK 5s" } else { "+ACK" }),
+        queue("outage-that-has-ended")
+            .answers(|sequence, delivery| if sequence < 4 && delivery < 4 { "-NAK 5s" } else { "+ACK" }),
+        queue("fair").consumer(json!({"fairness_key": "subject"})),
         queue("reminder-in-an-hour")
             .answers(|sequence, _| if sequence == 1 { NAK_FOR_AN_HOUR } else { "+ACK" }),
         queue("webhook-with-bounded-retries")
@@ -167,6 +170,11 @@ fn broken() -> Vec<Setup> {
             .consumer(json!({"max_ack_pending": 3}))
             .answers(|_, _| NAK_FOR_AN_HOUR)
             .is("warning AckLimitReached"),
+        queue("every-job-fails")
+            .consumer(json!({"max_deliver": 10, "deadline": 30 * SECOND}))
+            .answers(|_, _| "-NAK 5m")
+            .is("warning Failing"),
+        queue("every-job-times-out").answers(|_, _| "").is("warning Failing"),
         queue("terminates-all").answers(|_, _| "+TERM").is("warning Terminated"),
         queue("exhausts-all")
             .consumer(json!({"max_deliver": 2}))
@@ -331,4 +339,26 @@ fn healthy_applications_never_get_a_warning() {
 fn broken_applications_get_the_problem_that_names_their_fault() {
     let setups = Vec::from_iter(broken().into_iter().chain(misconfigured()));
     assert_eq!(misjudged(&setups, &run(&setups)), [""; 0]);
+}
+
+#[test]
+fn the_remedy_for_a_missed_deadline_follows_from_its_cause() {
+    let late = |name, field: &str, value: Value| {
+        queue(name).consumer(json!({"deadline": 20 * SECOND, field: value}))
+    };
+    let cases = [
+        (late("busy", "description", "".into()).job_time(20), "Add workers, or set a fairness key"),
+        (late("fair", "fairness_key", "subject".into()).job_time(20), "Add workers."),
+        (late("gone", "description", "".into()).stops_at(0), "Start workers"),
+        (late("retries", "max_ack_pending", 3.into()).answers(|_, _| NAK_FOR_AN_HOUR), "See AckLimitReached"),
+        (late("failing", "description", "".into()).answers(|_, _| "-NAK 5m"), "See Failing"),
+        (late("key", "ordering_key", "subject".into()).answers(|_, _| NAK_FOR_AN_HOUR), "See KeyBlocked"),
+    ];
+    let (setups, remedies): (Vec<_>, Vec<_>) = cases.into_iter().unzip();
+    let last = run(&setups).pop().unwrap();
+    for (setup, remedy) in setups.iter().zip(remedies) {
+        let found = &last[setup.name];
+        assert!(found[0].starts_with("critical DeadlineMissed") && found[0].contains(remedy), "{found:?}");
+    }
+    assert!(last["retries"].iter().any(|own| own.contains("3 of those only wait for a retry")), "{last:?}");
 }

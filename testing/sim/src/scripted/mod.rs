@@ -5,6 +5,7 @@ mod api_queues;
 mod backups;
 mod bad_disks;
 mod durables;
+mod fairness;
 mod handover;
 mod headroom;
 mod health;

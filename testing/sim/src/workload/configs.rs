@@ -100,6 +100,17 @@ pub(super) fn ordering_key(random: &mut Random) -> &'static str {
     ])
 }
 
+/// A fairness key that splits no ordering key of such a consumer; empty for none.
+pub(super) fn fairness_key(kind: ConsumerKind, random: &mut Random) -> &'static str {
+    match kind {
+        _ if !random.one_in(3) => "",
+        ConsumerKind::AckAll | ConsumerKind::AckNone => "",
+        ConsumerKind::Ordered(key) if key.starts_with("tokens") => key,
+        ConsumerKind::Ordered(key) if key.starts_with("header") => "tokens:1",
+        _ => random.choose(["subject", "tokens:1", "tokens:2"]),
+    }
+}
+
 /// A pull consumer without a filter.
 pub(super) fn consumer(stream: &str, name: &str, kind: ConsumerKind, random: &mut Random) -> Value {
     let mut config = json!({"durable_name": name, "ack_policy": "explicit"});

@@ -34,10 +34,13 @@ impl Clients {
         self.configure_consumer(stream, &name, "create", Request::Consumer(name.clone(), Existence::Present));
     }
 
-    /// Sends the consumer's configuration with a new filter.
+    /// Sends the consumer's configuration with a new filter and fairness key.
     fn configure_consumer(&mut self, stream: &str, name: &str, action: &str, request: Request) {
         let filters = configs::filters(stream, &mut self.random);
+        let fairness_key = configs::fairness_key(self.consumer(stream, name).kind, &mut self.random);
         let consumer = self.consumer(stream, name);
+        consumer.was_fair |= !fairness_key.is_empty();
+        consumer.config["fairness_key"] = fairness_key.into();
         consumer.is_refiltered |= action == "update" && filters != consumer.filters;
         consumer.may_overlap |= action == "update" && filters.is_empty() && consumer.is_refiltered;
         consumer.config["filter_subjects"] = json!(filters);

@@ -222,6 +222,11 @@ spec:
                 minLength: 1
                 pattern: ^[^.*>]+$
                 type: string
+              fairnessKey:
+                description: |-
+                  Shares the workers evenly between the values of this key: `subject`, or subject tokens such as `tokens:2`.
+                  Jobs that wait for a retry then hold up only their own key. Requires Myelin servers and ackPolicy explicit.
+                type: string
               filterSubject:
                 description: Delivers only messages that match this subject.
                 type: string

@@ -256,4 +256,5 @@ errors! {
     20007 400 DEAD_LETTER_REQUEST_INVALID "dead letter request {err}"
     20008 400 CONSUMER_DEADLINE_INVALID "consumer deadline {err}"
     20009 503 CONSUMER_HAS_REPLAYED_JOBS "consumer has unfinished replayed jobs: {err}"
+    20010 400 CONSUMER_FAIRNESS_KEY_INVALID "consumer fairness key {err}"
 }

@@ -92,6 +92,10 @@ extensions! {
         field: deadline, key: "myelin.dev/deadline", crd_field: "deadline", update: Free,
         code: CONSUMER_DEADLINE_INVALID, example: "30s",
     }
+    FairnessKey {
+        field: fairness_key, key: "myelin.dev/fairness-key", crd_field: "fairnessKey", update: Free,
+        code: CONSUMER_FAIRNESS_KEY_INVALID, example: "tokens:2",
+    }
 }
 
 /// What an update may do to an extension.
@@ -99,7 +103,7 @@ extensions! {
 pub enum Update {
     /// It keeps the value with which the consumer was created.
     Fixed,
-    /// It can be added, changed and removed. An update that only omits it is refused.
+    /// It can be added, changed and removed. An update that only omits it keeps it.
     Free,
 }
 

@@ -1,6 +1,6 @@
 //! Checks of the options that the reference does not have.
 
-use super::{AckPolicy, ConsumerConfig, Extension, OrderingKey, metadata_options};
+use super::{AckPolicy, ConsumerConfig, DeliverPolicy, Extension, OrderingKey, metadata_options};
 use crate::ApiError;
 use crate::error::jetstream::ErrorCode;
 use crate::jetstream::stream::StreamConfig;
@@ -25,7 +25,30 @@ pub(super) fn check(config: &ConsumerConfig, stream: &StreamConfig) -> Result<()
         Extension::OrderingKey => check_ordering_key(config),
         Extension::AckPendingPerSubject => check_per_subject(config),
         Extension::Deadline => check_deadline(config),
+        Extension::FairnessKey => check_fairness_key(config),
     })
+}
+
+fn check_fairness_key(config: &ConsumerConfig) -> Result<(), ApiError> {
+    let (key, ordering) = (&config.fairness_key, config.ordering_key.parse());
+    let problem = match (key.parse(), ordering) {
+        _ if key.is_empty() => return Ok(()),
+        (Err(problem), _) if key.starts_with("tokens:") => problem,
+        (Err(_) | Ok(OrderingKey::Header(_)), _) => "must be subject or tokens:<positions>",
+        _ if config.ack_policy != AckPolicy::Explicit => "requires explicit ack policy",
+        _ if config.deliver_policy == DeliverPolicy::LastPerSubject => {
+            "can not be combined with deliver policy last_per_subject"
+        }
+        // Keys take turns regardless of their messages' age, which would reorder an ordering key that spans several.
+        (Ok(OrderingKey::Tokens(own)), Ok(OrderingKey::Tokens(ordered)))
+            if own.iter().all(|position| ordered.contains(position)) =>
+        {
+            return Ok(());
+        }
+        (_, Ok(OrderingKey::Tokens(_))) => "would split the ordering key; use only tokens that it has too",
+        _ => return Ok(()),
+    };
+    Err(ErrorCode::CONSUMER_FAIRNESS_KEY_INVALID.because(format_args!("{key:?} {problem}")))
 }
 
 fn check_deadline(config: &ConsumerConfig) -> Result<(), ApiError> {
@@ -187,6 +210,41 @@ mod tests {
             });
             assert_eq!(off.0, 0);
         }
+    }
+
+    #[test]
+    fn a_fairness_key_is_of_the_subject_and_splits_no_ordering_key() {
+        for (fairness, ordering, problem) in [
+            ("tokens:2", "", ""),
+            ("subject", "subject", ""),
+            ("tokens:2", "tokens:3,2", ""),
+            ("tokens:2", "header:Id", ""),
+            ("tokens:2", "tokens:3", "would split"),
+            ("subject", "tokens:2", "would split"),
+            ("tokens:0", "", "from 1 to 255"),
+            ("header:Id", "", "must be subject or tokens"),
+            ("tenant", "", "must be subject or tokens"),
+        ] {
+            let (code, text) =
+                judge(|c, _| (c.fairness_key, c.ordering_key) = (fairness.into(), ordering.into()));
+            assert!(
+                text.contains(problem) && code == 20_010 * u16::from(!problem.is_empty()),
+                "{fairness}: {text}"
+            );
+        }
+        let fair = |change: fn(&mut ConsumerConfig)| {
+            let (_, text) = judge(|config, _| {
+                *config = ConsumerConfig { filter_subject: "orders.>".into(), ..ConsumerConfig::default() };
+                (config.fairness_key, config.ack_policy) = ("subject".into(), AckPolicy::Explicit);
+                change(config);
+            });
+            text
+        };
+        assert!(fair(|config| config.ack_policy = AckPolicy::All).ends_with("explicit ack policy"));
+        assert!(
+            fair(|config| config.deliver_policy = DeliverPolicy::LastPerSubject)
+                .ends_with("last_per_subject")
+        );
     }
 
     /// All three options need explicit acks.

@@ -221,6 +221,9 @@ pub struct ConsumerConfig {
     /// How long a message may wait for a worker; zero for no limit. Only health checks and autoscalers use it.
     #[serde(skip_serializing_if = "is_zero")]
     pub deadline: Nanos,
+    /// An [`OrderingKey`] of the subject. Its values share the workers evenly. nats-server does not have this option.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub fairness_key: String,
 }
 
 impl ConsumerConfig {

@@ -17,6 +17,7 @@ use super::problems::Survey;
 use super::stream::info_of;
 use crate::base::host::{Lane, Now, Outgoing};
 use crate::base::message::Inbound;
+use crate::directory::AccountEntry;
 use crate::peer::frame::{ApiFrame, Body};
 use crate::peer::request::{ApiRequest, Itinerary, Stage};
 use crate::runtime::frames;
@@ -70,6 +71,7 @@ fn select(ctx: &Ctx, offset: i64, limit: i64, subject: &str) -> (Paged, Vec<Stri
 /// The `STREAM.LIST` and `PROBLEMS` requests in progress, oldest first.
 #[derive(Default)]
 pub(super) struct Lists {
+    /// By the id of the list's first account. Each further account has the next id.
     open: BTreeMap<u64, List>,
     last_id: u64,
 }
@@ -77,8 +79,10 @@ pub(super) struct Lists {
 struct List {
     ctx: Ctx,
     deadline: Duration,
-    unasked: std::vec::IntoIter<String>,
-    waiting: BTreeSet<String>,
+    accounts: Vec<Arc<AccountEntry>>,
+    /// Streams, each with the index of its account.
+    unasked: std::vec::IntoIter<(usize, String)>,
+    waiting: BTreeSet<(usize, String)>,
     answer: Answer,
 }
 
@@ -92,14 +96,14 @@ impl List {
     fn ask(&mut self, list: u64) {
         let Ctx { shared, request, .. } = &self.ctx;
         let (node, now) = (shared.cluster.load().node, shared.host.now().monotonic);
-        for name in self.unasked.by_ref().take(LIST_LIMIT as usize - self.waiting.len()) {
-            self.waiting.insert(name.clone());
-            let stage = Stage::ListItem { name, node, list };
+        for (at, name) in self.unasked.by_ref().take(LIST_LIMIT as usize - self.waiting.len()) {
+            self.waiting.insert((at, name.clone()));
+            let stage = Stage::ListItem { name, node, list: list + at as u64 };
             let path = if request.is_health_check() { request.itinerary.path.clone() } else { String::new() };
             let itinerary = Itinerary { path, stage: stage.clone(), ..Itinerary::default() };
             let headers = if self.ctx.wants_health() { HEADER_BLOCK } else { "" }.into();
             let item = ApiRequest::new(
-                Arc::clone(&request.account),
+                Arc::clone(&self.accounts[at]),
                 itinerary,
                 Inbound { headers, ..Inbound::default() },
                 now,
@@ -111,13 +115,17 @@ impl List {
     fn finish(mut self, outgoing: &mut Outgoing) {
         match self.answer {
             Answer::Streams(mut answer) => {
-                self.waiting.extend(answer.offline.keys().cloned());
-                answer.missing = self.waiting.into_iter().collect();
+                self.waiting.extend(answer.offline.keys().map(|name| (0, name.clone())));
+                answer.missing = self.waiting.into_iter().map(|(_, name)| name).collect();
                 answer.streams.sort_by(|a, b| a.config.name.cmp(&b.config.name));
                 self.ctx.answer(outgoing, Ok(answer));
             }
             Answer::Problems(survey) => {
-                self.ctx.answer(outgoing, Ok(survey.finish(self.waiting.into_iter().chain(self.unasked))))
+                let silent = self.waiting.into_iter().chain(self.unasked);
+                self.ctx.answer(
+                    outgoing,
+                    Ok(survey.finish(silent.map(|(at, name)| (&*self.accounts[at].name, name)))),
+                )
             }
         }
     }
@@ -128,30 +136,38 @@ impl Lists {
         if self.open.len() >= LISTS_MAX || self.unanswered_items(&ctx) >= ITEMS_MAX {
             return ctx.retry();
         }
-        let (answer, names) = if ctx.request.is_health_check() {
-            let (survey, names) = Survey::begin(&ctx);
-            (Answer::Problems(survey), names)
+        let (answer, streams) = if ctx.request.is_health_check() {
+            let (survey, streams) = Survey::begin(&ctx);
+            (Answer::Problems(survey), streams)
         } else {
             let (page, names) = match ctx.lax_body::<StreamList>() {
                 Ok(body) => select(&ctx, body.offset, LIST_LIMIT, &body.subject),
                 Err(error) => return ctx.answer::<response::StreamList>(outgoing, Err(error)),
             };
-            (Answer::Streams(response::StreamList { page, ..response::StreamList::default() }), names)
+            let answer = Answer::Streams(response::StreamList { page, ..response::StreamList::default() });
+            (answer, vec![(Arc::clone(&ctx.request.account), names)])
         };
+        let (accounts, names): (Vec<_>, Vec<_>) = streams.into_iter().unzip();
+        let unasked = names
+            .into_iter()
+            .enumerate()
+            .flat_map(|(at, names)| names.into_iter().map(move |name| (at, name)));
         // Ids follow the clock, so that late answers to an earlier process match nothing.
-        self.last_id = (self.last_id + 1).max(now.wall.0.unsigned_abs());
+        let id = (self.last_id + 1).max(now.wall.0.unsigned_abs());
+        self.last_id = id + accounts.len() as u64;
         let mut list = List {
             ctx,
             deadline: now.monotonic + GATHER_WITHIN,
-            unasked: names.into_iter(),
+            accounts,
+            unasked: Vec::from_iter(unasked).into_iter(),
             waiting: BTreeSet::new(),
             answer,
         };
-        list.ask(self.last_id);
+        list.ask(id);
         if list.waiting.is_empty() {
             list.finish(outgoing);
         } else {
-            self.open.insert(self.last_id, list);
+            self.open.insert(id, list);
         }
     }
 
@@ -167,19 +183,17 @@ impl Lists {
         name: String,
         info: Result<Box<StreamInfo>, ApiError>,
     ) {
-        let Some(list) = self.open.get_mut(&id) else { return };
-        if !list.waiting.remove(&name) {
-            return;
-        }
+        let Some((&first, list)) = self.open.range_mut(..=id).next_back() else { return };
+        let Some((at, name)) = list.waiting.take(&((id - first) as usize, name)) else { return };
         match (&mut list.answer, info) {
             (_, Err(error)) if ErrorCode::STREAM_NOT_FOUND.is(&error) => {}
-            (Answer::Problems(survey), info) => survey.add(name, info),
+            (Answer::Problems(survey), info) => survey.add(&list.accounts[at].name, name, info),
             (Answer::Streams(answer), Ok(info)) => answer.streams.push(*info),
             (Answer::Streams(answer), Err(error)) => drop(answer.offline.insert(name, error.description)),
         }
-        list.ask(id);
+        list.ask(first);
         if list.waiting.is_empty()
-            && let Some(list) = self.open.remove(&id)
+            && let Some(list) = self.open.remove(&first)
         {
             list.finish(outgoing);
         }

@@ -181,7 +181,9 @@ impl Api {
         }
         let path = ctx.request.itinerary.path.clone();
         let tokens: Vec<&str> = path.split('.').collect();
-        let refused = if ctx.request.account.is_system {
+        let refused = if ctx.request.account.is_system && ctx.request.is_health_check() {
+            return self.lists.begin(ctx, outgoing, self.now);
+        } else if ctx.request.account.is_system {
             return cluster::system_request(ctx, outgoing, &tokens);
         } else if let ["BACKUP", _] = *tokens {
             let error =

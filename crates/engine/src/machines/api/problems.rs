@@ -1,6 +1,8 @@
-//! `PROBLEMS`: collects the problems of an account, as far as the user may read the infos that show them.
+//! `PROBLEMS`: collects the problems of an account, as far as the user may read the infos that show them. A user of
+//! the system account gets those of all accounts.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use api::ApiError;
 use api::jetstream::health::{Kind, Problem, Problems, Severity, Totals};
@@ -9,6 +11,7 @@ use api::jetstream::stream::StreamInfo;
 use jetstream::Feature;
 
 use super::context::Ctx;
+use crate::directory::AccountEntry;
 
 /// Problems in a response.
 const PROBLEMS_MAX: usize = 500;
@@ -16,6 +19,8 @@ const PROBLEMS_MAX: usize = 500;
 const PROBLEM_BYTES: usize = 96;
 
 pub(super) struct Survey {
+    /// It covers all accounts, so each problem names its own.
+    is_of_all: bool,
     scopes: Vec<PublishScope>,
     problems: BTreeSet<Problem>,
     /// The problem of each offline server, with the number of its streams.
@@ -35,53 +40,73 @@ fn scopes(ctx: &Ctx) -> Vec<PublishScope> {
 }
 
 impl Survey {
-    /// Also returns the streams to ask.
-    pub(super) fn begin(ctx: &Ctx) -> (Self, Vec<String>) {
+    /// Also returns the streams to ask, by account.
+    pub(super) fn begin(ctx: &Ctx) -> (Self, Vec<(Arc<AccountEntry>, Vec<String>)>) {
+        let is_of_all = ctx.request.account.is_system;
         let mut survey = Self {
-            scopes: scopes(ctx),
+            is_of_all,
+            scopes: if is_of_all { Vec::new() } else { scopes(ctx) },
             problems: BTreeSet::new(),
             offline: BTreeMap::new(),
             totals: Totals::default(),
             is_complete: true,
             bytes_max: ctx.shared.settings.load().limits.payload_max / 2,
         };
-        let (account, view) = (&ctx.request.account, ctx.shared.cluster.load());
+        let view = ctx.shared.cluster.load();
         if ctx.shared.config.clustered
             && !view.meta_leader.is_some_and(|node| node == view.node || view.is_online(node))
         {
             let detail =
                 "Streams cannot be created, changed or listed. Start or reconnect a majority of the servers.";
-            survey.add_gap(Severity::Critical, Kind::NoMetaLeader, String::new(), detail.into());
+            survey.add_gap(Severity::Critical, Kind::NoMetaLeader, ("", String::new()), detail.into());
         }
-        if survey.permits("INFO") {
-            survey.problems.extend(jetstream::problems::of_account(&account.stats(String::new())));
+        let mut accounts =
+            if is_of_all { ctx.shared.directory.entries() } else { vec![Arc::clone(&ctx.request.account)] };
+        accounts.retain(|own| !is_of_all || own.is_enabled() || !own.streams.read().is_empty());
+        let streams = accounts
+            .into_iter()
+            .map(|account| (Arc::clone(&account), survey.add_account(&account)))
+            .collect();
+        (survey, streams)
+    }
+
+    /// Returns the streams that the user may see.
+    fn add_account(&mut self, account: &AccountEntry) -> Vec<String> {
+        if self.permits("INFO") {
+            let problems = jetstream::problems::of_account(&account.stats(String::new()));
+            problems.into_iter().for_each(|problem| self.insert(&account.name, problem));
         }
-        let (all, may_list) = (account.sorted(), survey.permits("STREAM.LIST"));
+        let (all, may_list) = (account.sorted(), self.permits("STREAM.LIST"));
         let mut names = Vec::from_iter(all.iter().map(|stream| stream.name.to_string()));
-        names.retain(|name| may_list || survey.permits(&format!("STREAM.INFO.{name}")));
-        if names.len() < all.len() || !survey.permits("INFO") {
+        names.retain(|name| may_list || self.permits(&format!("STREAM.INFO.{name}")));
+        if names.len() < all.len() || !self.permits("INFO") {
             let detail = "The user may not read everything, or asks through a leafnode, a renamed import or an earlier release.";
-            survey.add_gap(Severity::Info, Kind::Unchecked, String::new(), detail.into());
+            self.add_gap(Severity::Info, Kind::Unchecked, (&account.name, String::new()), detail.into());
         }
-        (survey, names)
+        names
     }
 
     fn permits(&self, path: &str) -> bool {
         self.scopes.iter().all(|scope| scope.permits_request(path))
     }
 
-    pub(super) fn add(&mut self, name: String, answer: Result<Box<StreamInfo>, ApiError>) {
+    pub(super) fn add(&mut self, account: &str, name: String, answer: Result<Box<StreamInfo>, ApiError>) {
         let StreamInfo { config, state, health, .. } = match answer {
             Ok(info) => *info,
             Err(error) => {
-                return self.add_gap(Severity::Critical, Kind::Unavailable, name, error.description);
+                return self.add_gap(
+                    Severity::Critical,
+                    Kind::Unavailable,
+                    (account, name),
+                    error.description,
+                );
             }
         };
         let Some(mut health) = health else {
             return self.add_gap(
                 Severity::Info,
                 Kind::Unchecked,
-                name,
+                (account, name),
                 "Its leader runs an earlier release.".into(),
             );
         };
@@ -102,41 +127,46 @@ impl Survey {
             self.is_complete &= !matches!(problem.kind, Kind::NoLeader | Kind::Unchecked);
             match problem.kind {
                 Kind::ReplicaOffline => *self.offline.entry(problem.detail).or_default() += 1,
-                _ => self.insert(problem),
+                _ => self.insert(account, problem),
             }
         }
     }
 
     /// Adds a problem because of which something was not checked.
-    fn add_gap(&mut self, severity: Severity, kind: Kind, stream: String, detail: String) {
+    fn add_gap(&mut self, severity: Severity, kind: Kind, (account, stream): (&str, String), detail: String) {
         self.is_complete = false;
-        self.insert(Problem { severity, kind, stream, consumer: String::new(), detail });
+        self.insert(account, Problem { severity, kind, stream, detail, ..Problem::default() });
     }
 
-    fn insert(&mut self, problem: Problem) {
-        self.problems.insert(problem);
+    fn insert(&mut self, account: &str, problem: Problem) {
+        let account = if self.is_of_all { account.to_owned() } else { String::new() };
+        self.problems.insert(Problem { account, ..problem });
         if self.problems.len() > PROBLEMS_MAX {
             self.problems.pop_last();
             self.totals.omitted += 1;
         }
     }
 
-    pub(super) fn finish(mut self, silent: impl Iterator<Item = String>) -> Problems {
-        silent.for_each(|name| {
-            self.add_gap(Severity::Warning, Kind::Unchecked, name, "It did not answer in time.".into())
+    pub(super) fn finish<'a>(mut self, silent: impl Iterator<Item = (&'a str, String)>) -> Problems {
+        silent.for_each(|stream| {
+            self.add_gap(Severity::Warning, Kind::Unchecked, stream, "It did not answer in time.".into())
         });
         for (detail, streams) in std::mem::take(&mut self.offline) {
             let detail = format!("{detail} Streams with one replica fewer: {streams}.");
-            self.insert(Problem {
-                severity: Severity::Warning,
-                kind: Kind::ReplicaOffline,
-                detail,
-                ..Problem::default()
-            });
+            self.insert(
+                "",
+                Problem {
+                    severity: Severity::Warning,
+                    kind: Kind::ReplicaOffline,
+                    detail,
+                    ..Problem::default()
+                },
+            );
         }
         let (found, mut bytes) = (self.problems.len(), 0);
         let problems = Vec::from_iter(self.problems.into_iter().take_while(|own| {
-            let size = PROBLEM_BYTES + own.stream.len() + own.consumer.len() + own.detail.len();
+            let size =
+                PROBLEM_BYTES + own.account.len() + own.stream.len() + own.consumer.len() + own.detail.len();
             bytes += size;
             bytes <= self.bytes_max.max(size)
         }));

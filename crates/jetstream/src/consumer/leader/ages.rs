@@ -25,9 +25,9 @@ impl OldestMessage {
         &mut self,
         ctx: &mut Context<'_>,
         state: &State,
-        sequence: Option<&u64>,
+        sequence: Option<u64>,
     ) -> Option<Nanos> {
-        let Some(&sequence) = sequence else { return Some(Nanos::ZERO) };
+        let Some(sequence) = sequence else { return Some(Nanos::ZERO) };
         match state.replayed(sequence) {
             Some(job) => Some(ctx.now().saturating_since(job.replayed_at).into()),
             None => self.age(ctx, &Filter::All, sequence),

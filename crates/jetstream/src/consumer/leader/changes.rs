@@ -82,7 +82,7 @@ impl Leader {
         let (state, sequence) = (self.working.state(), removed.sequence);
         let is_undelivered = self.cursor.removed(&self.working.definition().settings.filter, state, removed);
         if reason == RemoveReason::Limits
-            && (is_undelivered || state.pending.contains_key(&sequence) || state.parked.contains(&sequence))
+            && (is_undelivered || state.pending.contains_key(&sequence) || state.parked.contains(sequence))
         {
             self.count(Loss::RemovedUnread, 1);
         }

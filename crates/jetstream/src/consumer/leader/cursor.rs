@@ -80,7 +80,7 @@ impl Cursor {
         if is_alias(sequence) {
             return;
         }
-        if !state.is_initial(sequence) && !state.parked.contains(&sequence) {
+        if !state.is_initial(sequence) && !state.parked.contains(sequence) {
             self.backlog.taken(sequence);
         }
         self.pass(sequence);

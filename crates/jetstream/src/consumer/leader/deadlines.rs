@@ -93,7 +93,7 @@ mod tests {
     use api::jetstream::consumer::{AckPolicy, ConsumerConfig};
 
     use super::*;
-    use crate::consumer::state::progress::Await;
+    use crate::consumer::state::progress::{Await, Holder};
 
     fn settings() -> Settings {
         let config = ConsumerConfig {
@@ -110,11 +110,11 @@ mod tests {
         let (settings, mut state) = (settings(), State::starting_at(1, None));
         let mut deadlines = Deadlines::default();
         for sequence in 1..=3 {
-            state.deliver(sequence, sequence, Timestamp(0), Await::Ack);
+            state.deliver(sequence, sequence, Timestamp(0), Await::Ack(Holder::UNKNOWN));
             deadlines.push(Timestamp(100), sequence);
         }
         state.finish(1);
-        state.redeliver(2, 4, Timestamp(50), 2);
+        state.redeliver(2, 4, Timestamp(50), 2, Holder::UNKNOWN);
         let mut pop = |now| deadlines.pop(Timestamp(now), &state, &settings, &RedeliveryQueue::default());
         assert_eq!(pop(99), None);
         assert_eq!(pop(100), Some(Overdue::Redeliver(3)));

@@ -12,14 +12,16 @@ use super::cursor::Cursor;
 use super::journal::holds_deliveries;
 use super::pace::Pace;
 use super::pull_queue::Choice;
-use super::receiver::{Idle, Receiver};
+use super::receiver::{Idle, Receiver, Rest};
 use super::receivers::Receivers;
 use super::wire::{send_status, with_header};
 use super::working::{Candidate, READ_AGAIN, WorkingCopy};
+use crate::Feature;
 use crate::consumer::context::{Budget, Context};
 use crate::consumer::state::committed::Committed;
 use crate::consumer::state::key::{Key, key_of};
-use crate::consumer::state::progress::PARKED_MAX;
+use crate::consumer::state::progress::Holder;
+use crate::consumer::state::replays::is_alias;
 use crate::effect::{Deliver, Effect};
 use crate::reader::Reader;
 use crate::waiting::{PAUSE, may_hold_more};
@@ -40,6 +42,14 @@ pub(super) struct Round<'a> {
     pub(super) now: Timestamp,
 }
 
+/// Why no message may be delivered for the first time.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Obstacle {
+    /// No event announces its end.
+    Memory,
+    Other(Idle),
+}
+
 /// Builds the key index. A guess at an unreadable key could break the order, so the consumer waits for the repair.
 pub(super) fn prepare(
     ctx: &mut Context<'_>,
@@ -54,7 +64,7 @@ pub(super) fn prepare(
 }
 
 /// Whether a consumer with this many pending or parked messages must add no more. Counts each refusal.
-fn lacks_memory(ctx: &Context<'_>, messages: usize) -> bool {
+pub(super) fn lacks_memory(ctx: &Context<'_>, messages: usize) -> bool {
     let limits = ctx.outside.limits();
     let is_exceeded = !may_hold_more(limits, messages);
     if is_exceeded {
@@ -79,22 +89,24 @@ impl Round<'_> {
         }
         let turn = self.receivers.begin_turn();
         prepare(ctx, self.working, self.pace, budget);
+        let rest = if self.working.fairness().is_some() { self.read_keys(ctx) } else { Rest::Nothing };
         while !budget.is_spent() {
-            match self.step(ctx, turn) {
+            match self.step(ctx, turn, rest) {
                 Ok(size) => {
                     budget.take(size);
                     budget.end_with_step(ctx.store);
                 }
                 Err(idle) => {
                     self.stop(ctx, idle);
-                    return false;
+                    self.working.is_ready = rest == Rest::More;
+                    return self.working.is_ready;
                 }
             }
         }
         true
     }
 
-    fn stop(self, ctx: &mut Context<'_>, idle: Idle) {
+    fn stop(&mut self, ctx: &mut Context<'_>, idle: Idle) {
         let definition = self.committed.definition();
         self.receivers.settle(ctx, definition, idle);
         if idle == Idle::Congested {
@@ -114,13 +126,17 @@ impl Round<'_> {
     }
 
     /// Delivers or parks one message, and returns its size.
-    fn step(&mut self, ctx: &mut Context<'_>, turn: u64) -> Result<u64, Idle> {
+    fn step(&mut self, ctx: &mut Context<'_>, turn: u64, rest: Rest) -> Result<u64, Idle> {
         self.pace.check()?;
         if !self.receivers.is_open() {
             return Err(Idle::NoReceiver);
         }
-        let mut candidate = self.candidate(ctx)?;
+        let mut candidate = self.candidate(ctx, rest)?;
         let message = &mut candidate.message;
+        if self.is_excluded(ctx, message) {
+            self.working.unpark(message, self.now);
+            return Ok(0);
+        }
         if let (Some(key), Some(index)) = (candidate.key, self.working.keys().index())
             && index.must_park(message.sequence, key)
         {
@@ -152,44 +168,75 @@ impl Round<'_> {
             policy: settings.priority,
         };
         let receiver = self.receivers.choose(ctx, definition, &choice, &mut message.headers)?;
-        self.record(ctx, &candidate);
+        self.record(ctx, &candidate, receiver.holder);
         self.send(ctx, candidate.message, reply, receiver);
         Ok(size)
     }
 
+    /// Whether a message was parked under an earlier filter, and does not match the present one.
+    #[inline]
+    fn is_excluded(&self, ctx: &Context<'_>, message: &Message) -> bool {
+        self.working.state().parked.contains(message.sequence)
+            && !is_alias(message.sequence)
+            && !self.committed.definition().settings.filter.matches(&message.subject)
+            && ctx.outside.cluster_version().allows(Feature::LargeBacklogs)
+    }
+
     /// The message to deliver next.
-    fn candidate(&mut self, ctx: &mut Context<'_>) -> Result<Candidate, Idle> {
+    fn candidate(&mut self, ctx: &mut Context<'_>, rest: Rest) -> Result<Candidate, Idle> {
         if self.working.has_deferred_ack() || self.reader.is_waiting() {
             return Err(Idle::Later);
         }
-        if let Some(candidate) = self.working.next_redelivery(ctx, self.reader) {
-            return Ok(candidate);
-        } else if self.reader.is_waiting() {
-            return Err(Idle::Later);
+        if self.working.fairness().is_some() {
+            return self.fair_candidate(ctx, rest);
         }
-        let (settings, pending) = (&self.committed.definition().settings, self.working.state().pending.len());
-        if pending >= settings.pending_max {
-            return Err(Idle::Blocked);
+        while let Some(sequence) = self.working.first_redelivery() {
+            if let Some(candidate) = self.working.redelivery(ctx, self.reader, sequence)? {
+                return Ok(candidate);
+            }
         }
-        if lacks_memory(ctx, pending) {
-            return Err(self.pace.delay(self.now.saturating_add(PAUSE)));
-        }
-        if self.is_refiltering {
-            return Err(Idle::Later);
-        }
-        if self.working.keys().index().is_some_and(|index| index.has_unknown_keys()) {
-            return Err(Idle::NoReceiver);
-        }
-        let message = self.next_new(ctx, &settings.filter)?;
-        let index = self.working.keys().index();
-        let key = index.map(|_| key_of(settings.ordering(), &message.subject, &message.headers));
-        Ok(Candidate { message, delivery: 1, key })
+        let settings = &self.committed.definition().settings;
+        self.check_new(ctx, settings.pending_max).map_err(|obstacle| self.wait(obstacle))?;
+        let message = self.next_in_order(ctx, &settings.filter)?;
+        Ok(self.first_delivery(message))
     }
 
-    /// The next message that has never been delivered.
-    fn next_new(&mut self, ctx: &mut Context<'_>, filter: &Filter) -> Result<Message, Idle> {
+    /// Whether a message may be delivered for the first time.
+    #[inline]
+    pub(super) fn check_new(&mut self, ctx: &Context<'_>, pending_max: usize) -> Result<(), Obstacle> {
+        let pending = self.working.state().pending.len();
+        if pending >= pending_max {
+            Err(Obstacle::Other(Idle::Blocked))
+        } else if lacks_memory(ctx, pending) {
+            Err(Obstacle::Memory)
+        } else if self.is_refiltering {
+            Err(Obstacle::Other(Idle::Later))
+        } else if self.working.keys().index().is_some_and(|index| index.has_unknown_keys()) {
+            Err(Obstacle::Other(Idle::NoReceiver))
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(super) fn wait(&mut self, obstacle: Obstacle) -> Idle {
+        match obstacle {
+            Obstacle::Memory => self.pace.delay(self.now.saturating_add(PAUSE)),
+            Obstacle::Other(idle) => idle,
+        }
+    }
+
+    #[inline]
+    pub(super) fn first_delivery(&mut self, message: Message) -> Candidate {
+        let ordering = self.committed.definition().settings.ordering();
+        let key = self.working.keys().index().map(|_| key_of(ordering, &message.subject, &message.headers));
+        Candidate { message, delivery: 1, key }
+    }
+
+    /// The first message that has never been delivered, and does not wait for a key.
+    pub(super) fn next_in_order(&mut self, ctx: &mut Context<'_>, filter: &Filter) -> Result<Message, Idle> {
         loop {
             let found = match self.working.next_parked(ctx, self.reader) {
+                Ok(None) if self.working.keys().has_unread() => return Err(Idle::Blocked),
                 Ok(None) => self.cursor.peek(ctx, self.reader, filter, self.working.state()),
                 freed => freed,
             };
@@ -221,31 +268,32 @@ impl Round<'_> {
         let may_deliver = !ctx.proposed.is_empty()
             && holds_deliveries(ctx, definition)
             && self.working.journal.logs_deliveries
-            && !definition.settings.limits_keys()
+            && !definition.settings.parks()
             && self.working.state().parked.is_empty();
         if may_deliver { ctx.proposed } else { &[] }
     }
 
     /// Parks a message and returns its size. At a limit, the parked ones are still delivered, which frees memory.
     fn park(&mut self, ctx: &Context<'_>, message: &Message, key: Key) -> Result<u64, Idle> {
-        let parked = self.working.state().parked.len();
-        if parked >= PARKED_MAX {
+        let (parked, held_back_max) =
+            (self.working.state().parked.len(), self.committed.definition().settings.held_back_max(ctx));
+        if self.working.keys().index().is_some_and(|index| index.is_full(held_back_max)) {
             return Err(Idle::Blocked);
         }
-        if lacks_memory(ctx, parked) {
+        if !self.working.state().parked.contains(message.sequence) && lacks_memory(ctx, parked) {
             self.pace.retry_parking(self.now.saturating_add(PAUSE));
             return Err(Idle::Blocked);
         }
         self.cursor.taken(self.working.state(), message.sequence);
-        self.working.park(message.sequence, key, self.now);
+        self.working.park(message, key, self.now);
         Ok((message.headers.len() + message.payload.len()) as u64)
     }
 
-    fn record(&mut self, ctx: &Context<'_>, candidate: &Candidate) {
+    fn record(&mut self, ctx: &Context<'_>, candidate: &Candidate, holder: Holder) {
         if candidate.delivery == 1 {
             self.cursor.taken(self.working.state(), candidate.message.sequence);
         }
-        self.working.deliver(candidate, self.now);
+        self.working.deliver(candidate, holder, self.now);
         // The position limits repeats after a failover, and frees the committed list of initial values.
         if !self.working.journal.logs_deliveries
             && (ctx.facts.replicated && !self.committed.definition().config.direct

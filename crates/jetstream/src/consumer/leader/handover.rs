@@ -23,6 +23,7 @@ use super::priority::Pin;
 use super::pull_queue::Pull;
 use super::push::PushTimers;
 use super::wire::{CONSUMER_DELETED, LEADERSHIP_CHANGE};
+use crate::consumer::state::progress::Holder;
 use crate::consumer::state::report::Report;
 use crate::effect::{Effect, Effects, Send};
 use crate::requester::Requester;
@@ -314,6 +315,7 @@ impl Decoder<'_> {
     fn pull(&mut self) -> Option<Pull> {
         let pull = Pull {
             reply: Bytes::copy_from_slice(self.reader.string().ok()?),
+            holder: Holder::ANONYMOUS,
             requester: None,
             id: self.text()?,
             no_wait: self.flag()?,

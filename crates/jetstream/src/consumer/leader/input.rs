@@ -9,6 +9,7 @@ use super::advisory::Delivery;
 use super::pull::PullMessage;
 use crate::Feature;
 use crate::consumer::context::{Context, Loss};
+use crate::consumer::state::progress::Holder;
 use crate::consumer::subjects::AckTokens;
 
 impl Leader {
@@ -20,15 +21,20 @@ impl Leader {
         let (verb, state) = (Verb::parse(ack.body), self.working.state());
         let alias = state.alias_of(ack.tokens);
         let sequence = alias.unwrap_or(ack.tokens.stream_sequence);
+        // The pull request in an ack comes from the worker that has had the message.
+        let acked = matches!(verb, Verb::Next(_)).then(|| state.pending.get(&sequence)).flatten();
+        let holder = acked.map_or(Holder::ANONYMOUS, |pending| pending.holder.max(Holder::ANONYMOUS));
         let is_confirmed =
-            if alias.is_none() && sequence > state.delivered.stream || state.parked.contains(&sequence) {
+            if alias.is_none() && sequence > state.delivered.stream || state.parked.contains(sequence) {
                 // It may be meant for an earlier consumer of this name.
                 !matches!(verb, Verb::Ack | Verb::Terminate(_))
             } else {
                 self.execute(ctx, &verb, ack, sequence)
             };
         match (verb, ack.reply) {
-            (Verb::Next(request), Some(reply)) => self.handle_pull(ctx, reply, &[], request),
+            (Verb::Next(body), Some(reply)) => {
+                self.pull(ctx, PullMessage { reply, headers: &[], body, holder })
+            }
             (_, Some(reply)) if is_confirmed => self.working.journal.confirm(ctx, reply.clone()),
             _ => {}
         }
@@ -51,7 +57,10 @@ impl Leader {
         }
         match *verb {
             Verb::Ack | Verb::Next(_) => acknowledge(working, ctx, delivery, now),
-            Verb::Nak(delay) => working.nak(ctx, delivery, delay, now),
+            Verb::Nak(delay) => {
+                let has_failed = working.nak(ctx, delivery, delay, now);
+                self.statistics.get_or_insert_default().naked += u64::from(has_failed);
+            }
             Verb::Progress => {
                 working.postpone(sequence, now, now);
                 working.report.delivered_at = Some(now);
@@ -77,7 +86,12 @@ impl Leader {
 
     /// Handles a pull request.
     pub fn handle_pull(&mut self, ctx: &mut Context<'_>, reply: &Bytes, headers: &[u8], body: &[u8]) {
-        let message = PullMessage { reply, headers, body };
+        let jobs = self.working.state().pending.values().map(|pending| pending.holder);
+        let holder = self.workers.holder_of(headers, jobs.chain(self.receivers.pulls().holders()));
+        self.pull(ctx, PullMessage { reply, headers, body, holder });
+    }
+
+    fn pull(&mut self, ctx: &mut Context<'_>, message: PullMessage<'_>) {
         let Some(request) = message.read(ctx, &self.working.definition().config) else { return };
         self.with_ordered_output(ctx, |leader, ctx| {
             let Self { working, receivers, cursor, .. } = leader;

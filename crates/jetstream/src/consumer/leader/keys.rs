@@ -4,11 +4,12 @@ use api::jetstream::consumer::{ConsumerInfo, OrderingKey};
 use store::stream::{Error, Message, StreamStore};
 
 use super::key_index::KeyIndex;
+use super::unread::Unread;
 use crate::consumer::context::{Budget, Context};
 use crate::consumer::state::displaced::Displaced;
 use crate::consumer::state::key::{Key, key_of};
 use crate::consumer::state::progress::State;
-use crate::consumer::state::settings::Settings;
+use crate::consumer::state::settings::{KEYS_MAX, Settings};
 use crate::reader::Reader;
 
 /// The messages that one info request may read for their keys.
@@ -20,7 +21,7 @@ pub(super) struct Keys(Option<Box<KeyIndex>>);
 
 impl Keys {
     /// Builds the index as far as the budget allows, if the consumer needs one. An incomplete index stops deliveries,
-    /// because the budget is then spent or the consumer waits.
+    /// because the budget is then spent or the consumer waits. One that is full still delivers the messages that it has.
     pub(super) fn build(
         &mut self,
         store: &dyn StreamStore,
@@ -34,48 +35,59 @@ impl Keys {
             return Ok(());
         }
         let index = self.0.get_or_insert_with(|| {
-            let mut index = Box::new(KeyIndex::new(settings.pending_per_key_max));
+            let mut index = Box::new(KeyIndex::new(settings));
             displaced.sequences().for_each(|sequence| index.add_displaced(sequence, displaced.key(sequence)));
             index
         });
-        while let Some(from) = index.unread().filter(|_| !budget.is_spent()) {
-            let parked = state.parked.range(from..).next();
-            let Some(sequence) = state.pending.range(from..).map(|(own, _)| own).take(1).chain(parked).min()
-            else {
-                index.finish_building();
+        while !budget.is_spent()
+            && let Some(sequence) = index.unread.next(state)
+        {
+            let is_parked = !index.unread.is_at_pending();
+            if is_parked && settings.is_fair() {
+                // They come here when their turn finds their key busy.
+                index.unread = Unread::Nothing;
                 break;
-            };
+            } else if is_parked
+                && index.is_full(if settings.orders_by_header() { 2 * KEYS_MAX } else { usize::MAX })
+            {
+                break;
+            }
             let ordering = settings.ordering();
-            let (key, read_bytes) = match state.replayed(*sequence) {
+            let (key, read_bytes) = match state.replayed(sequence) {
                 Some(job) => (Some(key_of(ordering, &job.message.subject, &job.message.headers)), 0),
-                None => stored_key(store, ordering, *sequence)?,
+                None => stored_key(store, ordering, sequence)?,
             };
             budget.take(read_bytes);
             budget.end_with_step(store);
-            index.build(*sequence, key, parked == Some(sequence));
+            // A message that no longer exists has no key.
+            match key {
+                Some(key) if is_parked => index.park(sequence, key),
+                Some(key) => index.deliver(sequence, key),
+                None => {}
+            }
+            index.unread.pass(sequence);
         }
         Ok(())
+    }
+
+    /// Whether the index lacks messages that a new one must not overtake.
+    pub(super) fn has_unread(&self) -> bool {
+        self.0.as_ref().is_some_and(|index| index.unread != Unread::Nothing)
     }
 
     pub(super) fn index(&mut self) -> Option<&mut KeyIndex> {
         self.0.as_deref_mut()
     }
 
-    pub(super) fn bytes(&self) -> usize {
-        self.0.as_ref().map_or(0, |index| index.bytes())
-    }
-
-    /// Lets the next message of a key be delivered.
+    /// Lets the next message of a pending message's key be delivered.
     pub(super) fn release(&mut self, sequence: u64) {
-        self.0.iter_mut().for_each(|index| index.remove(sequence));
+        self.0.iter_mut().for_each(|index| index.remove_pending(sequence));
     }
 
     /// Adds a replayed job, unless the building of the index has yet to reach it.
     pub(super) fn add_replayed(&mut self, settings: &Settings, job: &Message) {
-        if let Some(index) =
-            self.index().filter(|index| index.unread().is_none_or(|from| job.sequence < from))
-        {
-            index.insert(job.sequence, key_of(settings.ordering(), &job.subject, &job.headers));
+        if let Some(index) = self.index().filter(|index| index.unread > Unread::Parked(job.sequence)) {
+            index.park(job.sequence, key_of(settings.ordering(), &job.subject, &job.headers));
         }
     }
 
@@ -89,13 +101,13 @@ impl Keys {
     ) -> Result<Option<Message>, Error> {
         let mut load = |sequence| state.message(sequence, || reader.load(ctx.store, ctx.effects, sequence));
         let Some(index) = &mut self.0 else {
-            return state.parked.iter().find_map(|sequence| load(*sequence).transpose()).transpose();
+            return state.parked.iter().find_map(|sequence| load(sequence).transpose()).transpose();
         };
         while let Some(sequence) = index.freed() {
             if let Some(message) = load(sequence)? {
                 return Ok(Some(message));
             }
-            index.remove(sequence);
+            index.remove_parked(sequence, None);
         }
         Ok(None)
     }
@@ -103,6 +115,10 @@ impl Keys {
     /// Completes `subjects_ack_pending` from the index and the other counts.
     pub(super) fn describe(&self, settings: &Settings, consumer: &mut ConsumerInfo) {
         if let (Some(index), Some(info)) = (&self.0, &mut consumer.subjects_ack_pending) {
+            if settings.is_fair() {
+                info.held_back = index.parked() as u64;
+            }
+            info.is_blocked |= index.is_full(if settings.orders_by_header() { KEYS_MAX } else { usize::MAX });
             // Each message whose key is not known yet may have one of its own.
             let unexamined =
                 if info.is_blocked { 0 } else { consumer.num_pending.saturating_sub(info.held_back) };

@@ -12,8 +12,11 @@ mod cursor;
 mod dead_letters;
 mod deadlines;
 mod delivery;
+mod fair_delivery;
+mod fairness;
 mod flow_control;
 pub(super) mod handover;
+mod health;
 mod inactivity;
 mod input;
 mod journal;
@@ -27,36 +30,36 @@ mod push;
 mod receiver;
 mod receivers;
 mod redelivery_queue;
+mod unread;
 pub(super) mod wire;
+mod workers;
 mod working;
 
 use std::sync::Weak;
 
-use api::duration::Nanos;
 use api::jetstream::consumer::ConsumerInfo;
-use api::jetstream::health::ConsumerHealth;
 use bytes::BytesMut;
 use store::Timestamp;
 use store::stream::ColdRead;
 
 use self::ack_subjects::AckSubjects;
-use self::ages::OldestMessage;
 use self::cursor::Cursor;
 use self::dead_letters::{DeadLetterQueue, cancel_dead_letters};
 use self::delivery::Round;
 use self::handover::{Clients, HandoverWriter};
+use self::health::Statistics;
 use self::journal::{Journal, holds_deliveries};
 use self::keys::INFO_BUDGET;
 use self::pace::Pace;
 use self::receivers::Receivers;
 use self::wire::{CONSUMER_DELETED, LEADERSHIP_CHANGE};
+use self::workers::Workers;
 use self::working::WorkingCopy;
 use super::context::{Budget, Context, Loss};
 use super::state::committed::Committed;
 use super::state::progress::State;
 use super::state::report::Report;
 use super::state::settings::Settings;
-use crate::problems::{Sample, Samples, Waits};
 use crate::reader::Reader;
 use crate::waiting::Charge;
 
@@ -67,6 +70,7 @@ pub struct Leader {
     cursor: Cursor,
     reader: Reader,
     receivers: Receivers,
+    workers: Workers,
     pace: Pace,
     ack_subjects: AckSubjects,
     dead_letters: Option<Box<DeadLetterQueue>>,
@@ -81,18 +85,6 @@ pub struct Leader {
     statistics: Option<Box<Statistics>>,
 }
 
-#[derive(Debug, Default)]
-struct Statistics {
-    /// Clients' acks that have committed in this term.
-    finished: u64,
-    /// The events that the stream has not taken yet, in the order of [`Loss::ALL`].
-    losses: [u64; Loss::ALL.len()],
-    oldest_pending: OldestMessage,
-    oldest_parked: OldestMessage,
-    oldest_waiting: OldestMessage,
-    samples: Samples,
-}
-
 impl Leader {
     /// Watches for subscribers, sets timers and resumes dead letters. `is_fresh` holds for a consumer's first leader.
     pub(super) fn new(ctx: &mut Context<'_>, committed: &Committed, is_fresh: bool) -> Self {
@@ -102,6 +94,7 @@ impl Leader {
             cursor: Cursor::new(committed.state()),
             reader: Reader::default(),
             receivers: Receivers::new(now),
+            workers: Workers::default(),
             pace: Pace::default(),
             ack_subjects: AckSubjects::new(ctx, &definition.name),
             dead_letters: None,
@@ -172,9 +165,14 @@ impl Leader {
         self.receivers.is_abandoned()
     }
 
-    /// Whether a client waits for messages, so that `handle_appended` must be called.
+    /// Whether a client waits for messages.
     pub(crate) fn is_waited_for(&self) -> bool {
         self.receivers.is_waiting()
+    }
+
+    /// Whether `handle_appended` must be called. A fair consumer reads the keys of new messages before a worker is free.
+    pub(crate) fn follows_appends(&self) -> bool {
+        self.is_waited_for() || self.working.fairness().is_some()
     }
 
     /// Whether a client, a dead letter or the next delivery waits for the commit of the last command.
@@ -237,7 +235,9 @@ impl Leader {
             if leader.working.journal.position_due().is_some_and(|due| due <= now) {
                 leader.log_position(committed, now);
             }
-            leader.working.check_overdue(ctx, now);
+            if let timed_out @ 1.. = leader.working.check_overdue(ctx, now) {
+                leader.statistics.get_or_insert_default().timed_out += timed_out;
+            }
             leader.send_dead_letters(ctx, now);
             let Self { working, receivers, pace, cursor, .. } = leader;
             working.is_ready |= pace.handle_timeout(ctx, definition, now);
@@ -258,40 +258,6 @@ impl Leader {
             self.working.keys().describe(settings, info);
         }
         self.with_ordered_output(ctx, |leader, ctx| leader.receivers.describe(ctx, info));
-    }
-
-    /// The parts of the consumer's health that only its leader knows.
-    pub(crate) fn health(&mut self, ctx: &mut Context<'_>, info: &ConsumerInfo) -> (ConsumerHealth, Waits) {
-        let (state, settings) = (self.working.state(), &self.working.definition().settings);
-        let (unfinished, mut unused) = (info.num_pending + state.pending.len() as u64, Statistics::default());
-        let statistics = match &mut self.statistics {
-            None if unfinished == 0 => &mut unused,
-            statistics => statistics.get_or_insert_default(),
-        };
-        let pending = statistics.oldest_pending.age_of_held(ctx, state, state.pending.keys().next());
-        let parked = statistics.oldest_parked.age_of_held(ctx, state, state.parked.first());
-        let mut unread = Some(Nanos::ZERO);
-        if info.num_pending > state.parked.len() as u64 {
-            let initial = state
-                .initial
-                .as_ref()
-                .map(|own| own.sequences.after(state.delivered.stream).next().unwrap_or(own.up_to + 1));
-            let from = initial.unwrap_or(0).max(self.cursor.searched() + 1);
-            unread = statistics.oldest_waiting.age(ctx, &settings.filter, from);
-        }
-        let older = |one: Option<Nanos>, other: Option<Nanos>| Some(one?.max(other?));
-        let undelivered = older(parked, unread);
-        let health = ConsumerHealth {
-            oldest_unfinished: older(pending, undelivered),
-            oldest_waiting: if settings.limits_keys() { unread } else { undelivered },
-            retrying: state.redelivered,
-            finished: statistics.finished,
-            ..ConsumerHealth::default()
-        };
-        let sample =
-            health.oldest_unfinished.map(|age| Sample { at: ctx.now(), unfinished, age: age.duration() });
-        let trend = sample.map(|sample| statistics.samples.observe(sample)).unwrap_or_default();
-        (health, Waits { undelivered, trend })
     }
 
     #[inline]
@@ -359,9 +325,10 @@ impl Leader {
 
     /// Updates the working memory that the consumer is charged for.
     fn account(&mut self) {
-        let pulls = self.receivers.pulls();
-        let bytes = pulls.reply_bytes() + self.working.journal.held_bytes() + self.working.keys().bytes();
-        self.charge.set(pulls.len(), bytes, self.working.state().pending.len());
+        let (pulls, State { pending, parked, .. }) = (self.receivers.pulls(), self.working.state());
+        let keys = self.working.definition().settings.key_bytes(pending.len(), parked.len());
+        let bytes = pulls.reply_bytes() + self.workers.bytes() + self.working.journal.held_bytes() + keys;
+        self.charge.set(pulls.len(), bytes, pending.len());
     }
 
     /// Runs `work` and holds back those of its messages that must wait for a commit.

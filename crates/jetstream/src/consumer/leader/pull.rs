@@ -13,6 +13,7 @@ use super::pull_queue::{Pull, Pulls};
 use super::wire::send_status;
 use crate::consumer::context::Context;
 use crate::consumer::state::definition::Definition;
+use crate::consumer::state::progress::Holder;
 use crate::requester::Requester;
 use crate::waiting::PULLS_FREE;
 
@@ -68,6 +69,7 @@ pub(super) struct PullMessage<'a> {
     pub(super) reply: &'a Bytes,
     pub(super) headers: &'a [u8],
     pub(super) body: &'a [u8],
+    pub(super) holder: Holder,
 }
 
 impl PullMessage<'_> {
@@ -96,7 +98,7 @@ impl Admission<'_> {
         now: Timestamp,
         deliverable: impl FnOnce(&mut Context<'_>) -> u64,
     ) -> bool {
-        let PullMessage { reply, headers, body } = message;
+        let PullMessage { reply, headers, body, holder } = message;
         // Only a JSON request can name a group, and the other forms need none.
         let is_document = body.first() == Some(&b'{');
         let checked = self.check_limits(request).and_then(|()| match is_document {
@@ -126,6 +128,7 @@ impl Admission<'_> {
             } else {
                 reply.clone()
             },
+            holder,
             requester: Requester::of(ctx.outside, reply, headers),
             batch: request.batch,
             bytes: request.max_bytes,

@@ -10,7 +10,7 @@ use store::Timestamp;
 use super::receiver::{Idle, Receiver};
 use super::wire::{heartbeat, send_status};
 use crate::consumer::context::Context;
-use crate::consumer::state::progress::Position;
+use crate::consumer::state::progress::{Holder, Position};
 use crate::requester::Requester;
 
 /// The status that ends a `no_wait` request.
@@ -27,6 +27,7 @@ const SWEEP_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct Pull {
     pub(super) reply: Bytes,
+    pub(super) holder: Holder,
     /// The client, if the request came through a service import.
     pub(super) requester: Option<Box<Requester>>,
     /// Messages left. A request that starts below one ends with its first message.
@@ -105,6 +106,10 @@ impl Pulls {
 
     pub(super) fn replies(&self) -> impl Iterator<Item = &Bytes> {
         self.waiting.iter().map(|pull| &pull.reply)
+    }
+
+    pub(super) fn holders(&self) -> impl Iterator<Item = Holder> {
+        self.waiting.iter().map(|pull| pull.holder)
     }
 
     pub(super) fn drain(&mut self) -> impl Iterator<Item = Pull> + use<> {
@@ -309,17 +314,17 @@ impl Pulls {
         if pull.batch <= 0 {
             let pull = self.take(index)?;
             let after = (pull.bytes > 0).then(|| ended("409 Batch Completed", &pull));
-            return Some(Receiver { to: pull.reply, after });
+            return Some(Receiver { to: pull.reply, after, holder: pull.holder });
         }
         if pull.heartbeat > 0 {
             pull.heartbeat_at = Some(Timestamp(choice.now.0.saturating_add(pull.heartbeat)));
         }
-        let to = pull.reply.clone();
+        let (to, holder) = (pull.reply.clone(), pull.holder);
         if self.waiting.len() > 1 {
             let pull = self.waiting.remove(index)?;
             self.insert(pull, choice.policy);
         }
-        Some(Receiver { to, after: None })
+        Some(Receiver { to, after: None, holder })
     }
 }
 

@@ -9,7 +9,7 @@ use super::receiver::{Idle, Receiver};
 use super::wire::{LEADERSHIP_CHANGE, heartbeat, random_text, send_status};
 use crate::consumer::context::Context;
 use crate::consumer::state::definition::Definition;
-use crate::consumer::state::progress::Position;
+use crate::consumer::state::progress::{Holder, Position};
 use crate::effect::{Effect, Send};
 
 /// Length of the random token of a flow control request.
@@ -92,7 +92,7 @@ impl Push {
         if std::mem::replace(&mut self.seen, turn) != turn && ctx.outside.is_congested(&self.subject) {
             return Err(Idle::Congested);
         }
-        Ok(Receiver { to: self.subject.clone(), after: None })
+        Ok(Receiver { to: self.subject.clone(), after: None, holder: Holder::ANONYMOUS })
     }
 
     /// Records a delivery for heartbeats and flow control.

@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 
+use crate::consumer::state::progress::Holder;
+
 /// The receiver of a delivery.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Receiver {
@@ -9,6 +11,7 @@ pub(super) struct Receiver {
     pub(super) to: Bytes,
     /// Status to send after the message.
     pub(super) after: Option<Bytes>,
+    pub(super) holder: Holder,
 }
 
 /// Why deliveries stopped.
@@ -25,4 +28,15 @@ pub(super) enum Idle {
     Later,
     /// The receivers have not read earlier deliveries yet.
     Congested,
+}
+
+/// What is left after a fair consumer has read the keys of one round.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rest {
+    /// Every job's key is known.
+    Nothing,
+    /// The next round can go on at once.
+    More,
+    /// The others have to wait for the disk, a timer, a commit or a delivery.
+    Waiting,
 }

@@ -7,7 +7,7 @@ use store::stream::StreamStore;
 
 use super::command::{CommandError, Operation, Operations};
 use super::exhausted::ACKED_AND_KEPT;
-use super::progress::{Await, Cause, State};
+use super::progress::{Await, Cause, Holder, State};
 use super::replays::is_alias;
 use super::report::Report;
 
@@ -88,7 +88,7 @@ impl<'a> Transition<'a> {
                 self.deliver(first..=first + (count - 1), position, at)
             }
             Operation::Redelivered { sequence, position, deliveries } => {
-                self.state.redeliver(sequence, position, at, deliveries);
+                self.state.redeliver(sequence, position, at, deliveries, Holder::UNKNOWN);
             }
             Operation::Acked { first, count } => {
                 (first..first + count).for_each(|sequence| self.ack(sequence))
@@ -100,6 +100,12 @@ impl<'a> Transition<'a> {
                     pending.at = at;
                 }
             }
+            Operation::Naked { sequence, at } => {
+                if let Some(pending) = self.state.pending.get_mut(&sequence) {
+                    (pending.at, pending.holder) = (at, Holder::RETRY);
+                }
+            }
+            Operation::Unparked { sequence } => _ = self.state.parked.remove(sequence),
             Operation::Exhausted { sequence } => {
                 let pending = self.state.exhaust(sequence);
                 self.applied.acked_and_kept +=
@@ -135,7 +141,8 @@ impl<'a> Transition<'a> {
             stored.deleted == 0 && stored.first_sequence <= first && last <= stored.last_sequence;
         for (sequence, position) in sequences.zip(position..) {
             // A message that was removed since its delivery needs no acknowledgement.
-            let awaits = if all_stored || self.is_stored(sequence) { Await::Ack } else { Await::Nothing };
+            let is_stored = all_stored || self.is_stored(sequence);
+            let awaits = if is_stored { Await::Ack(Holder::UNKNOWN) } else { Await::Nothing };
             self.state.deliver(sequence, position, at, awaits);
         }
     }

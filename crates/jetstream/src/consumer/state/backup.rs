@@ -1,7 +1,8 @@
 //! A consumer in a stream backup, in the JSON format of nats-server.
 //!
 //! That format holds less than a checkpoint. Parked messages are written as pending but never delivered, so
-//! nats-server delivers them too. The initial values of a `last_per_subject` consumer can be millions, so a restore
+//! nats-server delivers them too. If they are very many, nats-server's fields end before the first of them, so that it repeats
+//! jobs but loses none, and an extension has the exact state. The initial values of a `last_per_subject` consumer can be millions, so a restore
 //! lists them again.
 
 use std::collections::BTreeMap;
@@ -14,8 +15,9 @@ use store::stream::{Error as StoreError, StreamStore};
 
 use super::definition::Definition;
 use super::listing::Listing;
-use super::progress::{Cause, DeadLetterLog, Pending, Position, State, clean};
+use super::progress::{Cause, DeadLetterLog, PARKED_LISTED_MAX, Pending, Position, State, clean};
 use super::replays::{ALIAS, Replays};
+use super::sequences::Sequences;
 use super::settings::Settings;
 use crate::snapshot::document::{
     ConsumerDocument, ConsumerState, DeadLetters, Pair, PendingDeadLetter, PendingMessage,
@@ -35,6 +37,9 @@ pub enum DocumentError {
     /// The replayed jobs cannot be read, or the consumer lacks explicit acks or a dead-letter subject.
     #[error("bad replayed dead letters")]
     Replays,
+    /// The parked messages cannot be read.
+    #[error("bad held-back messages")]
+    Parked,
     /// A pending message lies behind the last delivery.
     #[error("bad pending entry, sequence [{sequence}] out of range")]
     Pending {
@@ -51,15 +56,29 @@ pub(crate) fn document(
     floor: Position,
     last: u64,
 ) -> ConsumerDocument {
+    let state = match state.parked.first().filter(|_| state.parked.len() > PARKED_LISTED_MAX) {
+        None => listed(state, &state.parked, floor, last),
+        Some(first) => {
+            let mut exact = listed(state, &Sequences::default(), floor, last);
+            state.parked.encode(&mut exact.held_back);
+            let before = listed(state, &state.parked, floor, last.min(first - 1));
+            ConsumerState { exact: Some(Box::new(exact)), ..before }
+        }
+    };
+    ConsumerDocument { config: Some(config.clone()), state: Some(state) }
+}
+
+/// The state up to `last`, with `parked` among the pending messages.
+fn listed(state: &State, parked: &Sequences, floor: Position, last: u64) -> ConsumerState {
     let pair =
         |position: Position| Pair { consumer_seq: position.consumer, stream_seq: position.stream.min(last) };
     let waiting = state.pending.range(..=last).map(|(sequence, pending)| {
         (*sequence, PendingMessage { sequence: pending.position, timestamp: pending.at.0 })
     });
     let mut pending: BTreeMap<u64, PendingMessage> = waiting.collect();
-    for sequence in state.parked.range(..=last) {
+    for sequence in parked.range(0..=last) {
         let again = PendingMessage { sequence: state.delivered.consumer, timestamp: NEVER_DELIVERED.0 };
-        pending.entry(*sequence).or_insert(again);
+        pending.entry(sequence).or_insert(again);
     }
     let counts = state.pending.iter().map(|(sequence, pending)| (*sequence, pending.count));
     let given_up = state.exhausted.iter().map(|(sequence, count)| (*sequence, *count));
@@ -69,16 +88,15 @@ pub(crate) fn document(
     let dead_letters = state.dead_letters.as_ref().map(|log| log.document(last));
     let (delivered, ack_floor) = (pair(state.delivered), pair(floor));
     let last_per_subject_up_to = state.initial.as_ref().map(|initial| initial.up_to.min(last));
-    let state = ConsumerState {
+    ConsumerState {
         delivered,
         ack_floor,
         pending,
         redelivered,
         dead_letters,
         last_per_subject_up_to,
-        last_per_subject_created: None,
-    };
-    ConsumerDocument { config: Some(config.clone()), state: Some(state) }
+        ..ConsumerState::default()
+    }
 }
 
 /// Restores a consumer whose configuration has been validated, in a stream that holds `first` to `last`.
@@ -87,7 +105,8 @@ pub(crate) fn read(
     document: &ConsumerState,
     (first, last): (u64, u64),
 ) -> Result<State, DocumentError> {
-    let ConsumerState { delivered, ack_floor, pending, redelivered, dead_letters, .. } = document;
+    let ConsumerState { delivered, ack_floor, pending, redelivered, dead_letters, held_back, .. } =
+        document.exact.as_deref().unwrap_or(document);
     if ack_floor.consumer_seq > delivered.consumer_seq || ack_floor.stream_seq > delivered.stream_seq {
         return Err(DocumentError::Floor);
     }
@@ -109,8 +128,13 @@ pub(crate) fn read(
             }
             let (at, count) = (Timestamp(message.timestamp), deliveries(sequence));
             state.redelivered += u64::from(count > 1);
-            state.pending.insert(*sequence, Pending { position: message.sequence, at, count });
+            state.pending.insert(*sequence, Pending::new(message.sequence, at, count));
         }
+    }
+    if !held_back.is_empty() && config.ack_policy == AckPolicy::Explicit {
+        let parked = Sequences::decode(&mut Reader::new(held_back)).ok_or(DocumentError::Parked)?;
+        let stored = parked.range(first.max(1)..=position.stream);
+        state.parked.extend(stored.filter(|sequence| !state.pending.contains_key(sequence)));
     }
     let given_up = redelivered.keys().filter(|sequence| {
         (first..=position.stream).contains(*sequence) && !state.pending.contains_key(*sequence)
@@ -151,7 +175,7 @@ pub(crate) fn import_unfinished(
         } else {
             position += 1;
             state.redelivered += u64::from(count > 1);
-            state.pending.insert(sequence, Pending { position, at: LONG_AGO, count });
+            state.pending.insert(sequence, Pending::new(position, LONG_AGO, count));
         }
     }
     Ok(())
@@ -159,11 +183,11 @@ pub(crate) fn import_unfinished(
 
 /// Forgets the messages that the restore has left out, such as expired ones.
 pub(crate) fn forget_missing(state: &mut State, store: &dyn StreamStore) -> Result<(), StoreError> {
-    for sequence in Vec::from_iter(state.held(0..=ALIAS - 1)) {
-        if store.subject_of(sequence)?.is_none() {
-            state.remove(sequence);
-        }
+    let mut missing = Vec::new();
+    for sequence in state.held(0..=ALIAS - 1) {
+        missing.extend(store.subject_of(sequence)?.is_none().then_some(sequence));
     }
+    missing.into_iter().for_each(|sequence| _ = state.remove(sequence));
     Ok(())
 }
 
@@ -189,7 +213,7 @@ pub(crate) fn restore_initial_values(
 pub(crate) fn restore_parked(settings: &Settings, state: &mut State) {
     let State { pending, parked, .. } = state;
     let was_parked = |_: &u64, own: &mut Pending| own.at == NEVER_DELIVERED && own.count == 1;
-    if settings.limits_keys() {
+    if settings.parks() {
         parked.extend(pending.extract_if(.., was_parked).map(|(sequence, _)| sequence));
     }
 }
@@ -227,6 +251,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::consumer::state::progress::{Await, Holder};
 
     fn config() -> ConsumerConfig {
         ConsumerConfig {
@@ -291,6 +316,20 @@ mod tests {
         consumer.park(21, true);
         let state = document(&config(), &consumer, Position { consumer: 2, stream: 11 }, 30).state.unwrap();
         assert_eq!(state.pending[&21], PendingMessage { sequence: 9, timestamp: 0 });
+    }
+
+    #[test]
+    fn with_very_many_parked_messages_only_the_extension_passes_them() {
+        let (mut consumer, last) = (consumer(), 200_000);
+        (21..last).for_each(|sequence| consumer.park(sequence, true));
+        consumer.deliver(500, 10, Timestamp(7), Await::Ack(Holder::UNKNOWN));
+        let mut state = document(&config(), &consumer, consumer.floor(), last).state.unwrap();
+        assert!(serde_json::to_vec(&state).unwrap().len() < 50_000);
+        consumer.applied = last - 1;
+        assert_eq!(read(&config(), &state, (10, last)).unwrap(), consumer);
+        state.exact = None;
+        let repeating = read(&config(), &state, (10, last)).unwrap();
+        assert!((1..=last).all(|own| repeating.needs(own, false) == consumer.needs(own, false)));
     }
 
     #[test]

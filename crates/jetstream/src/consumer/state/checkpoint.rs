@@ -11,9 +11,10 @@ use store::Timestamp;
 use super::command::{put_cause, read_cause};
 use super::definition::Definition;
 use super::exhausted::Exhausted;
-use super::progress::{DeadLetterLog, InitialValues, Pending, Position, State};
+use super::progress::{DeadLetterLog, Holder, InitialValues, PARKED_LISTED_MAX, Pending, Position, State};
 use super::replays::Replays;
 use super::sequence_set::SequenceSet;
+use super::sequences::Sequences;
 
 /// The version of a state without dead letters.
 const VERSION: u8 = 1;
@@ -21,12 +22,15 @@ const VERSION: u8 = 1;
 const VERSION_DEAD_LETTERS: u8 = 2;
 /// The version of a state with a signing key or replayed jobs.
 const VERSION_REPLAYS: u8 = 3;
+/// The version of a state with waiting retries or many parked messages. It has those first, and then the number and the
+/// content of an earlier version, without parked messages.
+const VERSION_JOBS: u8 = 4;
 
 /// An encoded consumer cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
     /// It has an unknown version.
-    #[error("consumer state of version {found}, this server reads versions up to {VERSION_REPLAYS}")]
+    #[error("consumer state of version {found}, this server reads versions up to {VERSION_JOBS}")]
     Version {
         /// The version found.
         found: u8,
@@ -74,17 +78,17 @@ fn dead_letters(reader: &mut Reader<'_>, version: u8) -> Option<DeadLetterLog> {
 }
 
 impl State {
-    fn encode(&self, initial: Option<&InitialValues>, out: &mut Vec<u8>) {
+    fn encode(&self, initial: Option<&InitialValues>, parked: &Sequences, out: &mut Vec<u8>) {
         let Self {
             delivered,
             pending,
             exhausted,
-            parked,
             unapplied,
             applied,
             dead_letters,
             generation,
             initial: _,
+            parked: _,
             redelivered: _,
         } = self;
         for number in [delivered.consumer, delivered.stream, *applied, *generation] {
@@ -100,7 +104,7 @@ impl State {
         }
         put_ascending(out, exhausted.len(), exhausted.keys().copied());
         exhausted.values().for_each(|count| out.put_varint(u64::from(*count)));
-        put_ascending(out, parked.len(), parked.iter().copied());
+        put_ascending(out, parked.len(), parked.iter());
         put_ascending(out, unapplied.len(), unapplied.iter().copied());
         match initial {
             Some(initial) => {
@@ -138,13 +142,14 @@ impl State {
             last_position = last_position.wrapping_add(reader.signed().ok()? as u64);
             last_at = last_at.wrapping_add(reader.signed().ok()?);
             let count = reader.varint_u32().ok()?;
-            pending.insert(sequence, Pending { position: last_position, at: Timestamp(last_at), count });
+            pending.insert(sequence, Pending::new(last_position, Timestamp(last_at), count));
         }
         let mut exhausted = Exhausted::default();
         for sequence in ascending(reader)? {
             exhausted.insert(sequence, reader.varint_u32().ok()?);
         }
-        let parked: BTreeSet<u64> = ascending(reader)?.into_iter().collect();
+        let mut parked = Sequences::default();
+        parked.extend(ascending(reader)?);
         let unapplied: BTreeSet<u64> = ascending(reader)?.into_iter().collect();
         let initial = match reader.varint().ok()? {
             0 => None,
@@ -174,6 +179,16 @@ impl State {
         };
         reader.is_empty().then_some(state)
     }
+
+    fn decode_with_jobs(reader: &mut Reader<'_>) -> Option<Self> {
+        let (retries, parked) = (ascending(reader)?, Sequences::decode(reader)?);
+        let version = reader.u8().ok().filter(|version| (VERSION..VERSION_JOBS).contains(version))?;
+        let mut state = Self { parked, ..Self::decode(reader, version)? };
+        for sequence in retries {
+            state.pending.get_mut(&sequence)?.holder = Holder::RETRY;
+        }
+        Some(state)
+    }
 }
 
 /// Reads what `write` wrote.
@@ -181,7 +196,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<(Arc<Definition>, State), StateError>
     let damaged = || StateError::Damaged { size: bytes.len() };
     let mut reader = Reader::new(bytes);
     let version = match reader.u8().map_err(|_| damaged())? {
-        known @ VERSION..=VERSION_REPLAYS => known,
+        known @ VERSION..=VERSION_JOBS => known,
         found => return Err(StateError::Version { found }),
     };
     let name = reader.string().map_err(|_| damaged())?;
@@ -189,8 +204,11 @@ pub(crate) fn read(bytes: &[u8]) -> Result<(Arc<Definition>, State), StateError>
     let created = Timestamp(reader.signed().map_err(|_| damaged())?);
     let config = reader.string().map_err(|_| damaged())?;
     let config: ConsumerConfig = decode(config, Mode::Lenient)?;
-    let state = State::decode(&mut reader, version).ok_or_else(damaged)?;
-    Ok((Definition::new(name, created, Arc::new(config)), state))
+    let state = match version {
+        VERSION_JOBS => State::decode_with_jobs(&mut reader),
+        _ => State::decode(&mut reader, version),
+    };
+    Ok((Definition::new(name, created, Arc::new(config)), state.ok_or_else(damaged)?))
 }
 
 /// Writes `initial` in place of the state's own initial values.
@@ -200,10 +218,19 @@ pub(crate) fn write(
     initial: Option<&InitialValues>,
     out: &mut Vec<u8>,
 ) {
-    out.put_byte(state.version());
+    let retries = state.pending.iter().filter(|(_, pending)| pending.holder == Holder::RETRY);
+    let retries = Vec::from_iter(retries.map(|(sequence, _)| *sequence));
+    let has_jobs = !retries.is_empty() || state.parked.len() > PARKED_LISTED_MAX;
+    out.put_byte(if has_jobs { VERSION_JOBS } else { state.version() });
     out.put_string(definition.name.as_bytes());
     out.put_signed(definition.created.0);
     // A configuration consists of texts and numbers, which always have a JSON form.
     out.put_string(&api::json::to_vec(&*definition.config).unwrap_or_default());
-    state.encode(initial, out);
+    if !has_jobs {
+        return state.encode(initial, &state.parked, out);
+    }
+    put_ascending(out, retries.len(), retries.into_iter());
+    state.parked.encode(out);
+    out.put_byte(state.version());
+    state.encode(initial, &Sequences::default(), out);
 }

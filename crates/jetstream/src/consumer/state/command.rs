@@ -29,6 +29,8 @@ const GIVEN_UP: u8 = 8;
 const DEAD_LETTERED: u8 = 9;
 const SKIPPED: u8 = 10;
 const SIGN: u8 = 11;
+const NAKED: u8 = 12;
+const UNPARKED: u8 = 13;
 
 /// The causes in a `GIVEN_UP` operation.
 const MAX_DELIVER: u8 = 0;
@@ -67,7 +69,7 @@ pub(crate) enum Operation {
     Postponed { sequence: u64, at: Timestamp },
     /// A message has reached `max_deliver`.
     Exhausted { sequence: u64 },
-    /// A message was held back by the limit per subject.
+    /// A message waits for its ordering key, or for the turn of its fairness key.
     Parked { sequence: u64 },
     /// A pending message becomes a dead letter, for the reason in `Operations::cause`.
     GivenUp { sequence: u64 },
@@ -77,6 +79,10 @@ pub(crate) enum Operation {
     Skipped { delivered: u64, ack_floor: u64 },
     /// Later dead letters are signed. It needs `Feature::Replays`.
     Sign(Signer),
+    /// Like `Postponed`, for a message that waits for its retry. It needs `Feature::RetryStates`.
+    Naked { sequence: u64, at: Timestamp },
+    /// The filter no longer matches a parked message. It needs `Feature::LargeBacklogs`.
+    Unparked { sequence: u64 },
 }
 
 /// The command of the current turn.
@@ -211,8 +217,8 @@ fn encode(operation: &Operation, out: &mut BytesMut) {
             out.put_byte(ACKED_UP_TO);
             out.put_varint(sequence);
         }
-        Operation::Postponed { sequence, at } => {
-            out.put_byte(POSTPONED);
+        Operation::Postponed { sequence, at } | Operation::Naked { sequence, at } => {
+            out.put_byte(if matches!(operation, Operation::Naked { .. }) { NAKED } else { POSTPONED });
             out.put_varint(sequence);
             out.put_signed(at.0);
         }
@@ -222,6 +228,10 @@ fn encode(operation: &Operation, out: &mut BytesMut) {
         }
         Operation::Parked { sequence } => {
             out.put_byte(PARKED);
+            out.put_varint(sequence);
+        }
+        Operation::Unparked { sequence } => {
+            out.put_byte(UNPARKED);
             out.put_varint(sequence);
         }
         Operation::GivenUp { sequence } => {
@@ -289,6 +299,10 @@ impl<'a> Operations<'a> {
             POSTPONED => {
                 Operation::Postponed { sequence: reader.varint().ok()?, at: Timestamp(reader.signed().ok()?) }
             }
+            NAKED => {
+                Operation::Naked { sequence: reader.varint().ok()?, at: Timestamp(reader.signed().ok()?) }
+            }
+            UNPARKED => Operation::Unparked { sequence: reader.varint().ok()? },
             EXHAUSTED => Operation::Exhausted { sequence: reader.varint().ok()? },
             PARKED => Operation::Parked { sequence: reader.varint().ok()? },
             GIVEN_UP => {
@@ -352,6 +366,8 @@ mod tests {
             Operation::Postponed { sequence: 8, at: Timestamp(-1) },
             Operation::Exhausted { sequence: 8 },
             Operation::Parked { sequence: u64::MAX },
+            Operation::Naked { sequence: 8, at: Timestamp(3) },
+            Operation::Unparked { sequence: 9 },
             Operation::Skipped { delivered: 400, ack_floor: 7 },
         ];
         for operation in rest {

@@ -117,11 +117,13 @@ impl Displaced {
                 // The removal may precede the delivery in the log.
                 Operation::Delivered { first, count, position } => {
                     for sequence in (first..first + count).filter(|own| !state.pending.contains_key(own)) {
-                        self.insert(settings, sequence, None, Pending { position, at, count: 1 });
+                        self.insert(settings, sequence, None, Pending::new(position, at, 1));
                     }
                 }
                 Operation::Redelivered { sequence, .. } => _ = self.postpone(sequence, at),
-                Operation::Postponed { sequence, at } => _ = self.postpone(sequence, at),
+                Operation::Postponed { sequence, at } | Operation::Naked { sequence, at } => {
+                    _ = self.postpone(sequence, at)
+                }
                 Operation::Acked { first, count } => {
                     (first..first + count).for_each(|own| _ = self.remove(own))
                 }

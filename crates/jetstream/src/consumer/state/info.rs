@@ -6,7 +6,7 @@ use api::jetstream::consumer::{
 };
 
 use super::definition::Definition;
-use super::progress::{PARKED_MAX, State};
+use super::progress::State;
 use super::report::Report;
 use crate::clock::api_time;
 use crate::consumer::context::Context;
@@ -26,6 +26,8 @@ pub(crate) fn describe(
     let group = config.priority_groups.first().filter(|_| settings.priority != PriorityPolicy::None);
     let group =
         group.map(|group| PriorityGroupState { group: group.clone(), ..PriorityGroupState::default() });
+    // Most parked messages of a fair consumer wait for a worker. Only its leader knows those that wait for their key.
+    let held_back = if settings.is_fair() { 0 } else { state.parked.len() };
     ConsumerInfo {
         stream_name: ctx.facts.name().to_owned(),
         name: name.to_string(),
@@ -47,8 +49,8 @@ pub(crate) fn describe(
             ..DeadLetterState::default()
         }),
         subjects_ack_pending: settings.limits_keys().then(|| SubjectsAckPending {
-            held_back: state.parked.len() as u64,
-            is_blocked: state.parked.len() >= PARKED_MAX,
+            held_back: held_back as u64,
+            is_blocked: held_back >= settings.held_back_max(ctx),
             ..SubjectsAckPending::default()
         }),
         ..ConsumerInfo::default()

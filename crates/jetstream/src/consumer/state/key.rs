@@ -1,13 +1,32 @@
-//! The ordering key of a message.
+//! The ordering key or fairness key of a message.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use api::jetstream::consumer::OrderingKey;
 use codec::header;
 
-/// The hash of an ordering key. A collision only makes two keys wait for each other.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+/// A longer key is cut in reports.
+const NAME_BYTES_MAX: usize = 64;
+
+/// The hash of a key. A collision only makes two keys wait for each other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Key(u64);
+
+impl Key {
+    /// The fairness key of all replayed jobs.
+    pub(crate) const REPLAYS: Self = Self(0);
+}
+
+/// The text of a key that is taken from the subject.
+pub(crate) fn name_of(form: &OrderingKey, subject: &[u8]) -> Box<[u8]> {
+    let token = |position: &u8| subject.split(|byte| *byte == b'.').nth(usize::from(*position) - 1);
+    let tokens = match form {
+        OrderingKey::Tokens(positions) => positions.iter().map(token).collect::<Option<Vec<_>>>(),
+        OrderingKey::Subject | OrderingKey::Header(_) => None,
+    };
+    let name = tokens.map_or_else(|| subject.to_vec(), |tokens| tokens.join(&b'.'));
+    name[..name.len().min(NAME_BYTES_MAX)].into()
+}
 
 pub(crate) fn key_of(ordering: &OrderingKey, subject: &[u8], header_block: &[u8]) -> Key {
     let mut hasher = DefaultHasher::new();

@@ -18,6 +18,7 @@ pub(super) mod progress;
 pub(super) mod replays;
 pub(super) mod report;
 pub(super) mod sequence_set;
+pub(super) mod sequences;
 pub(super) mod settings;
 pub(super) mod start;
 pub(super) mod update;

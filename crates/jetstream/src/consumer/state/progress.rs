@@ -12,10 +12,11 @@ use store::stream::{Error, Message, StreamStore};
 use super::exhausted::{ACKED_AND_KEPT, Exhausted};
 use super::replays::{ALIAS, Job, ReplayChange, Replays, Signer, is_alias};
 use super::sequence_set::SequenceSet;
+use super::sequences::Sequences;
 use crate::consumer::subjects::AckTokens;
 
-/// Deliveries stop while this many messages are parked.
-pub(crate) const PARKED_MAX: usize = 65_536;
+/// Checkpoints and backups list up to this many parked messages. More need `Feature::LargeBacklogs`.
+pub(crate) const PARKED_LISTED_MAX: usize = 1 << 17;
 /// A client's reason for a termination is truncated to this length.
 const REASON_BYTES_MAX: usize = 256;
 
@@ -37,6 +38,27 @@ pub(crate) struct Pending {
     pub(crate) at: Timestamp,
     /// How often it was delivered.
     pub(crate) count: u32,
+    pub(crate) holder: Holder,
+}
+
+/// Who has a pending message. The committed state knows only [`Self::UNKNOWN`] and [`Self::RETRY`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Holder(pub(crate) u32);
+
+impl Holder {
+    /// An earlier leader has delivered it. It runs, or has got a NAK that was not logged.
+    pub(crate) const UNKNOWN: Self = Self(0);
+    /// Its attempt has failed, and it waits for the next.
+    pub(crate) const RETRY: Self = Self(1);
+    /// It runs on a connection that this leader does not know. Higher numbers stand for known ones.
+    pub(crate) const ANONYMOUS: Self = Self(2);
+}
+
+impl Pending {
+    /// An entry whose holder is not known.
+    pub(crate) fn new(position: u64, at: Timestamp, count: u32) -> Self {
+        Self { position, at, count, holder: Holder::UNKNOWN }
+    }
 }
 
 /// The last message of each subject when a `last_per_subject` consumer was created. Later messages follow in
@@ -52,7 +74,7 @@ pub(crate) struct InitialValues {
 /// What a delivered message waits for before the stream may remove it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Await {
-    Ack,
+    Ack(Holder),
     /// The message has been removed already.
     Nothing,
     /// The commit of its delivery, with ack policy `none`.
@@ -97,8 +119,9 @@ pub(crate) struct State {
     /// Messages that have reached `max_deliver`, with their delivery count. The stream keeps them until they
     /// are acknowledged or removed.
     pub(crate) exhausted: Exhausted,
-    /// Messages that are held back by `max_ack_pending_per_subject`, and replayed jobs before their delivery.
-    pub(crate) parked: BTreeSet<u64>,
+    /// Undelivered messages that the position has passed: those that wait for their ordering key or for the turn of their
+    /// fairness key, and replayed jobs.
+    pub(crate) parked: Sequences,
     /// Acknowledged before the command was applied. Only checkpoints of the first release fill this set.
     pub(crate) unapplied: BTreeSet<u64>,
     /// With ack policy `none`, the stream sequence of the last applied delivery.
@@ -125,7 +148,7 @@ impl State {
     /// A message was delivered for the first time.
     pub(crate) fn deliver(&mut self, sequence: u64, position: u64, at: Timestamp, awaits: Await) {
         self.delivered.consumer = self.delivered.consumer.max(position);
-        if (sequence <= self.delivered.stream || is_alias(sequence)) && !self.parked.remove(&sequence) {
+        if (sequence <= self.delivered.stream || is_alias(sequence)) && !self.parked.remove(sequence) {
             return;
         }
         if awaits == Await::Apply {
@@ -135,8 +158,8 @@ impl State {
         if !is_alias(sequence) {
             self.pass(sequence);
         }
-        if awaits == Await::Ack {
-            self.pending.insert(sequence, Pending { position, at, count: 1 });
+        if let Await::Ack(holder) = awaits {
+            self.pending.insert(sequence, Pending { position, at, count: 1, holder });
         }
     }
 
@@ -147,10 +170,17 @@ impl State {
     }
 
     /// A message was delivered again.
-    pub(crate) fn redeliver(&mut self, sequence: u64, position: u64, at: Timestamp, count: u32) {
+    pub(crate) fn redeliver(
+        &mut self,
+        sequence: u64,
+        position: u64,
+        at: Timestamp,
+        count: u32,
+        holder: Holder,
+    ) {
         self.delivered.consumer = self.delivered.consumer.max(position);
         let Some(pending) = self.pending.get_mut(&sequence) else { return };
-        pending.at = at;
+        (pending.at, pending.holder) = (at, holder);
         if count > pending.count {
             self.redelivered += u64::from(pending.count == 1);
             pending.count = count;
@@ -290,7 +320,7 @@ impl State {
     /// Takes over the replays from before a reset or a restore. Their jobs wait for a first delivery again.
     pub(crate) fn adopt_replays(&mut self, replays: Replays) {
         if !replays.is_unused() {
-            self.parked.extend(replays.jobs().keys());
+            self.parked.extend(replays.jobs().keys().copied());
             self.dead_letters.get_or_insert_default().replays = replays;
         }
     }
@@ -357,7 +387,7 @@ impl State {
         !is_unacknowledged
             && (self.pending.contains_key(&sequence)
                 || self.exhausted.get(&sequence).is_some_and(|count| *count != ACKED_AND_KEPT)
-                || self.parked.contains(&sequence)
+                || self.parked.contains(sequence)
                 || self.unapplied.contains(&sequence))
     }
 
@@ -374,10 +404,18 @@ impl State {
         let (first, last) = range.into_inner();
         let pending = pending.range(first..=last).map(|(sequence, _)| sequence);
         let exhausted = exhausted.range(first..=last).map(|(sequence, _)| sequence);
-        let others = parked.range(first..=last).chain(unapplied.range(first..=last));
         let initial =
             initial.iter().flat_map(move |initial| initial.sequences.between(first.saturating_sub(1), last));
-        pending.chain(exhausted).chain(others).copied().chain(initial)
+        let listed = pending.chain(exhausted).chain(unapplied.range(first..=last)).copied();
+        listed.chain(parked.range(first..=last)).chain(initial)
+    }
+
+    /// The first message that the state refers to.
+    pub(crate) fn first_held(&self) -> Option<u64> {
+        let Self { pending, exhausted, parked, unapplied, initial, .. } = self;
+        let listed = [pending.keys().next(), exhausted.keys().next(), unapplied.first()];
+        let initial = initial.as_ref().and_then(|initial| initial.sequences.first());
+        listed.into_iter().flatten().copied().chain(parked.first()).chain(initial).min()
     }
 
     /// Whether a message is among those from which the initial values were chosen.
@@ -394,7 +432,7 @@ impl State {
     pub(crate) fn remove(&mut self, sequence: u64) -> Option<Pending> {
         self.unapplied.remove(&sequence);
         self.exhausted.remove(sequence);
-        self.parked.remove(&sequence);
+        self.parked.remove(sequence);
         if let Some(initial) = &mut self.initial {
             initial.sequences.remove(sequence);
         }
@@ -407,7 +445,7 @@ impl State {
         let purged = pending.extract_if(..=up_to, |_, _| true);
         self.redelivered -= purged.filter(|(_, pending)| pending.count > 1).count() as u64;
         exhausted.remove_up_to(up_to);
-        parked.extract_if(..=up_to, |_| true).for_each(drop);
+        parked.remove_up_to(up_to);
         unapplied.extract_if(..=up_to, |_| true).for_each(drop);
         if let Some(dead_letters) = dead_letters {
             dead_letters.open.extract_if(..=up_to, |_, _| true).for_each(drop);
@@ -426,7 +464,7 @@ mod tests {
     fn delivered(sequences: &[u64]) -> State {
         let mut state = State::starting_at(1, None);
         for (index, sequence) in sequences.iter().enumerate() {
-            state.deliver(*sequence, index as u64 + 1, AT, Await::Ack);
+            state.deliver(*sequence, index as u64 + 1, AT, Await::Ack(Holder::UNKNOWN));
         }
         state
     }
@@ -454,8 +492,8 @@ mod tests {
         let mut state = delivered(&[1, 2]);
         state.finish(1);
         let before = state.clone();
-        state.deliver(1, 1, AT, Await::Ack);
-        state.deliver(2, 2, AT, Await::Ack);
+        state.deliver(1, 1, AT, Await::Ack(Holder::UNKNOWN));
+        state.deliver(2, 2, AT, Await::Ack(Holder::UNKNOWN));
         assert_eq!(state, before);
     }
 
@@ -463,11 +501,11 @@ mod tests {
     fn parked_message_holds_the_floor_and_is_delivered_later() {
         let mut state = delivered(&[1]);
         state.park(2, true);
-        state.deliver(3, 2, AT, Await::Ack);
+        state.deliver(3, 2, AT, Await::Ack(Holder::UNKNOWN));
         state.finish(1);
         state.finish(3);
         assert_eq!(state.floor().stream, 1);
-        state.deliver(2, 3, AT, Await::Ack);
+        state.deliver(2, 3, AT, Await::Ack(Holder::UNKNOWN));
         assert!(state.pending.contains_key(&2) && state.parked.is_empty());
         assert_eq!(state.delivered, Position { consumer: 3, stream: 3 });
     }
@@ -493,7 +531,7 @@ mod tests {
     #[test]
     fn exhausted_messages_are_remembered_until_they_are_removed() {
         let mut state = delivered(&[1, 2]);
-        state.redeliver(1, 3, AT, 2);
+        state.redeliver(1, 3, AT, 2, Holder::UNKNOWN);
         assert_eq!(state.num_redelivered(2), 1);
         assert!(state.exhaust(1).is_some());
         assert_eq!((state.redelivered, state.num_redelivered(1), state.floor().stream), (0, 1, 1));

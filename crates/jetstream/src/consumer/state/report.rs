@@ -38,7 +38,10 @@ impl Report {
     ) {
         let time = match (operation, cause) {
             (
-                Operation::Delivered { .. } | Operation::Redelivered { .. } | Operation::Postponed { .. },
+                Operation::Delivered { .. }
+                | Operation::Redelivered { .. }
+                | Operation::Postponed { .. }
+                | Operation::Naked { .. },
                 _,
             ) => &mut self.delivered_at,
             (Operation::Acked { .. } | Operation::AckedUpTo { .. }, _) if has_acks => &mut self.acked_at,

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-const CHUNK_BITS: u32 = u16::BITS;
+pub(super) const CHUNK_BITS: u32 = u16::BITS;
 /// The size of a chunk's bitmap.
 const BITMAP_BYTES: usize = (1 << CHUNK_BITS) / 8;
 /// A longer list would be larger than the bitmap. A bitmap becomes a list again at half of this.
@@ -160,6 +160,15 @@ impl SequenceSet {
     pub(crate) fn between(&self, after: u64, last: u64) -> impl Iterator<Item = u64> {
         self.parts(after, last).flat_map(|(start, chunk, first, last)| {
             chunk.members(first, last).map(move |offset| start + u64::from(offset))
+        })
+    }
+
+    /// The members as ascending bitmaps of 64 sequences, each with its first sequence divided by 64. That may repeat.
+    pub(super) fn words(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.parts(0, u64::MAX).flat_map(|(start, chunk, first, last)| {
+            let listed = chunk.listed(first, last).iter().map(|offset| (*offset, 1 << (offset % 64)));
+            let words = listed.chain(chunk.words(first, last));
+            words.map(move |(offset, bits)| ((start + u64::from(offset)) / 64, bits))
         })
     }
 

@@ -7,10 +7,15 @@ use api::jetstream::stream::Retention;
 use store::Timestamp;
 use store::stream::Filter;
 
+use crate::Feature;
 use crate::consumer::context::Context;
+use crate::waiting::{KEYED_BYTES, PARKED_BYTES};
 
 /// The percentage at which every acknowledgement is sampled.
 pub(crate) const SAMPLE_ALL: u8 = 100;
+
+/// The most keys of a consumer that have parked messages. It also limits the parked messages whose key is a header.
+pub(crate) const KEYS_MAX: usize = 65_536;
 
 /// Derived from the configuration, so neither stored nor replicated.
 #[derive(Debug, Clone)]
@@ -28,6 +33,8 @@ pub(crate) struct Settings {
     /// `max_ack_pending_per_subject`.
     pub(crate) pending_per_key_max: usize,
     ordering: Option<Box<OrderingKey>>,
+    /// `fairness_key`.
+    pub(crate) fairness: Option<Box<OrderingKey>>,
     /// A message that is given up becomes a dead letter.
     pub(crate) dead_letters: bool,
     /// The percentage of acknowledgements that are sampled.
@@ -59,6 +66,7 @@ impl Settings {
                 usize::MAX
             },
             ordering: config.ordering_key.parse().ok().map(Box::new),
+            fairness: config.fairness_key.parse().ok().filter(|_| explicit).map(Box::new),
             dead_letters: explicit && !config.dead_letter_subject.is_empty(),
             sample: sample(&config.sample_freq),
             priority: config.priority_policy,
@@ -70,6 +78,34 @@ impl Settings {
 
     pub(crate) fn limits_keys(&self) -> bool {
         self.pending_per_key_max != usize::MAX
+    }
+
+    pub(crate) fn is_fair(&self) -> bool {
+        self.fairness.is_some()
+    }
+
+    /// Whether it delivers out of stream order, and so parks messages.
+    pub(crate) fn parks(&self) -> bool {
+        self.limits_keys() || self.is_fair()
+    }
+
+    pub(crate) fn orders_by_header(&self) -> bool {
+        matches!(self.ordering(), OrderingKey::Header(_))
+    }
+
+    /// The most messages that may wait for their ordering key. A new leader reads a header from the message itself.
+    pub(crate) fn held_back_max(&self, ctx: &Context<'_>) -> usize {
+        let is_limited =
+            self.orders_by_header() || !ctx.outside.cluster_version().allows(Feature::LargeBacklogs);
+        if is_limited { KEYS_MAX } else { usize::MAX }
+    }
+
+    /// The memory that a leader needs for so many parked messages, and for the keys of those and the pending ones.
+    #[inline]
+    pub(crate) fn key_bytes(&self, pending: usize, parked: usize) -> usize {
+        // A fairness key has two queues, a place in the order of turns, and a name.
+        let per_key = KEYED_BYTES * (usize::from(self.limits_keys()) + 3 * usize::from(self.is_fair()));
+        (pending + parked.min(KEYS_MAX)) * per_key + parked.saturating_sub(KEYS_MAX) * PARKED_BYTES
     }
 
     pub(crate) fn ordering(&self) -> &OrderingKey {

@@ -138,7 +138,8 @@ impl Description {
 
     fn add(&mut self, ctx: &mut Context<'_>, unlogged: Option<&Notes>, mut info: ConsumerInfo) {
         if let Some(unlogged) = unlogged.filter(|_| self.has_health) {
-            info.health = health::of_consumer(ctx, unlogged, &info).map(Box::new);
+            let is_detailed = matches!(self.response, Response::Consumer(_));
+            info.health = health::of_consumer(ctx, unlogged, &info, is_detailed).map(Box::new);
         }
         match &mut self.response {
             Response::Consumer(own) | Response::Reset { info: own, .. } => **own = info,

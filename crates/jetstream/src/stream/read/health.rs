@@ -16,16 +16,21 @@ const PROBLEMS_MAX: usize = 100;
 /// The subjects of a work queue that one request compares with the consumers' filters.
 const SUBJECTS_MAX: usize = 64;
 
+/// A detailed one has the workers and keys, which would make a list too large.
 pub(super) fn of_consumer(
     ctx: &mut Context<'_>,
     unlogged: &Notes,
     info: &ConsumerInfo,
+    is_detailed: bool,
 ) -> Option<ConsumerHealth> {
     let id = ctx.state.consumers.find(&info.name)?;
     let [removed_unread, exhausted, dead_lettered, terminated] = Loss::ALL
         .map(|loss| unlogged.loss(id, loss).or_else(|| ctx.state.notes.loss(id, loss)).unwrap_or_default());
     ctx.call_consumer(id, |consumer, ctx| {
-        let (health, waits) = consumer.on_leader(|leader| leader.health(ctx, info));
+        let (mut health, waits) = consumer.on_leader(|leader| leader.health(ctx, info));
+        if let Some(jobs) = health.jobs.as_mut().filter(|_| is_detailed) {
+            consumer.on_leader(|leader| leader.add_details(jobs));
+        }
         let health = ConsumerHealth { removed_unread, exhausted, dead_lettered, terminated, ..health };
         ConsumerHealth {
             problems: problems::of_consumer(info, &health, consumer.facts(ctx, waits)),
@@ -35,7 +40,7 @@ pub(super) fn of_consumer(
 }
 
 fn problem(ctx: &Context<'_>, severity: Severity, kind: Kind, detail: String) -> Problem {
-    Problem { severity, kind, stream: ctx.state.facts.name().to_owned(), consumer: String::new(), detail }
+    Problem { severity, kind, stream: ctx.state.facts.name().to_owned(), detail, ..Problem::default() }
 }
 
 /// The health of the stream itself. The driver completes it with [`problems::add_to_stream`].

@@ -327,7 +327,7 @@ impl Consumers {
 
     /// Records whether a client waits for the consumer's messages.
     fn note_waiting(&mut self, id: u64) {
-        if self.get(id).and_then(Consumer::leader).is_some_and(Leader::is_waited_for) {
+        if self.get(id).and_then(Consumer::leader).is_some_and(Leader::follows_appends) {
             self.waited_for.insert(id);
         } else {
             self.waited_for.remove(&id);

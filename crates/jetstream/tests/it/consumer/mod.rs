@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 mod cases;
+mod fairness;
 mod handover;
 mod harness;
 mod model;

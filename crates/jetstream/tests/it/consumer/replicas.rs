@@ -154,6 +154,9 @@ impl Run {
                 self.config.filter_subjects = Vec::new();
                 self.config.dead_letter_subject = self.random.pick(&["", "dead", "dead.too"]).to_owned();
                 self.config.max_ack_pending_per_subject = self.random.pick(&[0, 1, 2]);
+                let is_listing = self.config.deliver_policy == DeliverPolicy::LastPerSubject;
+                self.config.fairness_key =
+                    self.random.pick(&["", "subject", "tokens:1"]).repeat(usize::from(!is_listing));
                 Entry::Update(self.config.clone().into())
             }
             _ => match harness.with(|consumer, ctx| consumer.check_reset(ctx, 0)) {

@@ -29,6 +29,7 @@ impl WorkingCopy {
         }
         self.state.release_replayed(sequence);
         self.queue.remove(sequence);
+        self.changed(sequence);
         self.journal.record_ack(ctx, sequence, operation, now);
         // The consumer may be below `max_ack_pending` again.
         self.is_ready = true;

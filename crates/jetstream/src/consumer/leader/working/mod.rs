@@ -1,9 +1,10 @@
 //! The leader's copy of the state, which runs ahead of the log.
 //!
 //! Only this module changes it. Each change is recorded in the journal, and keeps the deadlines, the redelivery queue
-//! and the key index in step.
+//! and the indexes of keys in step.
 
 mod acks;
+mod fair;
 mod redelivery;
 
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use store::stream::{Error, Message, Removed, StreamStore};
 
 use super::advisory::{self, Delivery};
 use super::deadlines::Deadlines;
+use super::fairness::{Fairness, Phase};
 use super::journal::Journal;
 use super::keys::Keys;
 use super::redelivery_queue::RedeliveryQueue;
@@ -24,8 +26,8 @@ use crate::consumer::state::committed::Committed;
 use crate::consumer::state::definition::Definition;
 use crate::consumer::state::displaced::Displaced;
 use crate::consumer::state::floor::AckFloor;
-use crate::consumer::state::key::Key;
-use crate::consumer::state::progress::{Await, InitialValues, State};
+use crate::consumer::state::key::{Key, key_of};
+use crate::consumer::state::progress::{Await, Holder, InitialValues, State};
 use crate::consumer::state::replays::ReplayChange;
 use crate::consumer::state::report::Report;
 use crate::consumer::state::update::Update;
@@ -41,6 +43,7 @@ pub(super) struct WorkingCopy {
     queue: RedeliveryQueue,
     deadlines: Deadlines,
     keys: Keys,
+    fairness: Option<Box<Fairness>>,
     displaced: Displaced,
     /// The messages up to this sequence are acknowledged, but still in the state. Zero if there are none.
     deferred_ack: u64,
@@ -73,6 +76,7 @@ impl WorkingCopy {
         committed.displaced().sequences().for_each(|sequence| displaced.cancel_delay(sequence, now));
         let (queue, keys) = Default::default();
         Self {
+            fairness: fair::new_index(&definition.settings),
             definition,
             state,
             queue,
@@ -106,12 +110,12 @@ impl WorkingCopy {
     }
 
     /// Records a delivery under the next consumer sequence.
-    pub(super) fn deliver(&mut self, candidate: &Candidate, now: Timestamp) {
+    pub(super) fn deliver(&mut self, candidate: &Candidate, holder: Holder, now: Timestamp) {
         let (tracked, sequence) = (!self.definition.is_unacknowledged(), candidate.message.sequence);
         let (at, state) = (self.journal.time(now), &mut self.state);
         let position = state.delivered.consumer + 1;
         let operation = if candidate.delivery == 1 {
-            state.deliver(sequence, position, at, if tracked { Await::Ack } else { Await::Apply });
+            state.deliver(sequence, position, at, if tracked { Await::Ack(holder) } else { Await::Apply });
             if !tracked {
                 self.report.floor = AckFloor::of(state);
                 state.apply_delivery(sequence);
@@ -119,10 +123,14 @@ impl WorkingCopy {
             if let (Some(index), Some(key)) = (self.keys.index(), candidate.key) {
                 index.deliver(sequence, key);
             }
+            if let Some(fairness) = &mut self.fairness {
+                fairness.add_pending(sequence, &candidate.message.subject, Phase::Running);
+            }
             Operation::Delivered { first: sequence, count: 1, position }
         } else {
             self.queue.remove(sequence);
-            state.redeliver(sequence, position, at, candidate.delivery);
+            state.redeliver(sequence, position, at, candidate.delivery, holder);
+            self.changed(sequence);
             Operation::Redelivered { sequence, position, deliveries: candidate.delivery }
         };
         if let Some(wait) = self.definition.settings.wait(candidate.delivery)
@@ -136,21 +144,43 @@ impl WorkingCopy {
         }
     }
 
-    /// Holds a message back until its key is free.
-    pub(super) fn park(&mut self, sequence: u64, key: Key, now: Timestamp) {
-        self.state.park(sequence, true);
+    /// Holds a message back until its ordering key is free. It may have been parked for its turn.
+    pub(super) fn park(&mut self, message: &Message, key: Key, now: Timestamp) {
+        let sequence = message.sequence;
+        if !self.state.parked.contains(sequence) {
+            self.state.park(sequence, true);
+            self.journal.record(Operation::Parked { sequence }, now);
+        }
+        self.fairness
+            .iter_mut()
+            .for_each(|own| own.remove_waiting(sequence, own.key(sequence, &message.subject)));
         self.keys.index().into_iter().for_each(|index| index.park(sequence, key));
-        self.journal.record(Operation::Parked { sequence }, now);
     }
 
-    /// The first parked message that may be delivered.
+    /// Drops a parked message, which stays in the stream.
+    pub(super) fn unpark(&mut self, message: &Message, now: Timestamp) {
+        self.state.parked.remove(message.sequence);
+        self.unindex_parked(message.sequence, &message.subject);
+        self.journal.record(Operation::Unparked { sequence: message.sequence }, now);
+    }
+
+    fn unindex_parked(&mut self, sequence: u64, subject: &[u8]) {
+        let settings = &self.definition.settings;
+        if let Some(index) = self.keys.index() {
+            let key = (!settings.orders_by_header()).then(|| key_of(settings.ordering(), subject, b""));
+            index.remove_parked(sequence, key);
+        }
+        self.fairness.iter_mut().for_each(|own| own.remove_waiting(sequence, own.key(sequence, subject)));
+    }
+
+    /// The first parked message that may be delivered without waiting for a turn.
     #[inline]
     pub(super) fn next_parked(
         &mut self,
         ctx: &mut Context<'_>,
         reader: &mut Reader,
     ) -> Result<Option<Message>, Error> {
-        self.keys.next_freed(ctx, reader, &self.state)
+        if self.fairness.is_some() { Ok(None) } else { self.keys.next_freed(ctx, reader, &self.state) }
     }
 
     pub(super) fn set_initial(&mut self, initial: Option<InitialValues>) {
@@ -160,7 +190,13 @@ impl WorkingCopy {
     /// Follows an applied replay.
     pub(super) fn replay(&mut self, change: &ReplayChange) {
         self.state.replay(change);
-        change.jobs.iter().for_each(|job| self.keys.add_replayed(&self.definition.settings, &job.message));
+        for job in change.jobs.iter().map(|job| &job.message) {
+            self.changed(job.sequence);
+            match &mut self.fairness {
+                Some(fairness) => fairness.add_waiting(job.sequence, &job.subject),
+                None => self.keys.add_replayed(&self.definition.settings, job),
+            }
+        }
         self.is_ready = true;
     }
 
@@ -183,7 +219,10 @@ impl WorkingCopy {
             return;
         }
         self.displace(ctx, sequence, Some(&removed.subject));
-        let parked = self.state.parked.contains(&sequence);
+        let parked = self.state.parked.contains(sequence);
+        if parked {
+            self.unindex_parked(sequence, &removed.subject);
+        }
         let exhausted = self.state.exhausted.contains_key(&sequence);
         let pending = self.report.remove_from(&mut self.state, sequence, reason);
         self.is_ready |= parked;
@@ -192,6 +231,7 @@ impl WorkingCopy {
         }
         let Some(pending) = pending else { return };
         self.queue.remove(sequence);
+        self.changed(sequence);
         self.is_ready = true;
         if reason == RemoveReason::Acked || sequence <= self.deferred_ack {
             return;
@@ -211,11 +251,13 @@ impl WorkingCopy {
             self.report.acked_at = Some(ctx.now());
         }
         if self.definition.settings.limits_keys() {
-            let pending = self.state.pending.range(..=up_to).map(|(sequence, _)| sequence);
-            for sequence in Vec::from_iter(self.state.parked.range(..=up_to).chain(pending).copied()) {
+            self.keys.index().into_iter().for_each(|index| index.remove_parked_up_to(up_to));
+            for sequence in Vec::from_iter(self.state.pending.range(..=up_to).map(|(sequence, _)| *sequence))
+            {
                 self.displace(ctx, sequence, None);
             }
         }
+        self.fairness.iter_mut().for_each(|own| own.purge(up_to));
         self.state.purge(up_to);
         self.report.floor.finished(&self.state, up_to);
         self.queue.remove_up_to(up_to);
@@ -251,8 +293,12 @@ impl WorkingCopy {
     pub(super) fn update(&mut self, definition: &Arc<Definition>, update: &Update) -> Arc<Definition> {
         update.refilter(&mut self.state);
         self.deadlines.rebuild(&self.state, &definition.settings);
-        if definition.settings.pending_per_key_max != self.definition.settings.pending_per_key_max {
-            self.keys = Keys::default();
+        let (old, new) = (&self.definition.settings, &definition.settings);
+        // The two indexes divide the parked messages between them.
+        if (old.pending_per_key_max, &old.fairness) != (new.pending_per_key_max, &new.fairness) {
+            (self.keys, self.fairness) = (Keys::default(), fair::new_index(new));
+        } else if old.pending_max != new.pending_max {
+            self.fairness.iter_mut().for_each(|own| own.set_retrying_max(new.pending_max));
         }
         self.is_ready = true;
         std::mem::replace(&mut self.definition, Arc::clone(definition))

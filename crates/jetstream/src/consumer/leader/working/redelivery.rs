@@ -6,15 +6,16 @@
 use store::Timestamp;
 use store::stream::Error;
 
-use super::{Candidate, READ_AGAIN, WorkingCopy};
+use super::{Candidate, READ_AGAIN, WorkingCopy, fair};
 use crate::Feature;
 use crate::consumer::context::Context;
 use crate::consumer::leader::advisory::{self, Delivery};
 use crate::consumer::leader::deadlines::Overdue;
 use crate::consumer::leader::keys::Keys;
+use crate::consumer::leader::receiver::Idle;
 use crate::consumer::leader::redelivery_queue::RedeliveryQueue;
 use crate::consumer::state::command::Operation;
-use crate::consumer::state::progress::Cause;
+use crate::consumer::state::progress::{Cause, Holder};
 use crate::consumer::state::replays::Signer;
 use crate::effect::Effect;
 use crate::reader::Reader;
@@ -32,72 +33,96 @@ impl WorkingCopy {
     }
 
     /// Queues the overdue messages. Those of one call are queued in stream order, whatever their deadlines
-    /// were.
-    pub(crate) fn check_overdue(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
+    /// were. Returns the number of attempts that have timed out.
+    pub(crate) fn check_overdue(&mut self, ctx: &mut Context<'_>, now: Timestamp) -> u64 {
         while let Some((_, sequence)) = self.displaced.first().filter(|(end, _)| *end <= now) {
             self.release_displaced(sequence, now);
         }
-        let mut overdue = Vec::new();
+        let (mut overdue, mut timed_out) = (Vec::new(), 0);
         for _ in 0..OVERDUE_PER_CALL {
-            match self.deadlines.pop(now, &self.state, &self.definition.settings, &self.queue) {
-                Some(Overdue::Redeliver(sequence)) => overdue.push(sequence),
-                Some(Overdue::GiveUp(sequence)) => self.give_up(ctx, sequence),
-                None => break,
+            let Some(next) = self.deadlines.pop(now, &self.state, &self.definition.settings, &self.queue)
+            else {
+                break;
+            };
+            let (Overdue::Redeliver(sequence) | Overdue::GiveUp(sequence)) = next;
+            timed_out += u64::from(self.end_attempt(sequence));
+            match next {
+                Overdue::Redeliver(_) => overdue.push(sequence),
+                Overdue::GiveUp(_) => self.give_up(ctx, sequence),
             }
         }
-        if !overdue.is_empty() {
-            overdue.sort_unstable();
-            overdue.into_iter().for_each(|sequence| self.queue.push(sequence));
-            self.is_ready = true;
-        }
+        overdue.sort_unstable();
+        overdue.into_iter().for_each(|sequence| self.requeue(sequence));
+        timed_out
+    }
+
+    /// Takes a pending message from its worker. Returns false if it was waiting for its retry already.
+    fn end_attempt(&mut self, sequence: u64) -> bool {
+        let holder = self.state.pending.get_mut(&sequence).map(|pending| &mut pending.holder);
+        holder.is_some_and(|holder| std::mem::replace(holder, Holder::RETRY) != Holder::RETRY)
     }
 
     /// Queues a message, unless it is finished or given up.
     pub(crate) fn requeue(&mut self, sequence: u64) {
         if self.state.pending.contains_key(&sequence) && !self.state.is_given_up(sequence) {
+            self.end_attempt(sequence);
             self.queue.push(sequence);
+            self.changed(sequence);
             self.is_ready = true;
         }
     }
 
     /// Queues all pending messages, because their receiver is gone. A last delivery keeps its ack wait.
     pub(crate) fn requeue_pending(&mut self) {
-        for (sequence, pending) in &self.state.pending {
-            if pending.count < self.definition.settings.deliver_max && !self.state.is_given_up(*sequence) {
-                self.queue.push(*sequence);
-            }
-        }
+        let deliver_max = self.definition.settings.deliver_max;
+        let repeated = self.state.pending.iter().filter(|(_, pending)| pending.count < deliver_max);
+        Vec::from_iter(repeated.map(|(sequence, _)| *sequence)).into_iter().for_each(|own| self.requeue(own));
     }
 
-    /// Handles `-NAK`.
+    /// Handles `-NAK`. Returns whether it has ended an attempt.
     pub(crate) fn nak(
         &mut self,
         ctx: &mut Context<'_>,
         delivery: Delivery,
         delay: Option<i64>,
         now: Timestamp,
-    ) {
+    ) -> bool {
         let sequence = delivery.stream;
-        if self.state.is_given_up(sequence) {
-            return;
-        }
-        let Some(pending) = self.state.pending.get(&sequence) else { return };
-        let count = pending.count;
+        let pending = self.state.pending.get(&sequence).filter(|_| !self.state.is_given_up(sequence));
+        let Some(count) = pending.map(|pending| pending.count) else { return false };
         advisory::naked(ctx, &self.definition, delivery);
-        let Some(delay) = delay.filter(|delay| *delay > 0) else {
-            return if count < self.definition.settings.deliver_max {
-                self.requeue(sequence)
-            } else {
-                self.give_up(ctx, sequence)
-            };
+        let has_failed = self.end_attempt(sequence);
+        match delay.filter(|delay| *delay > 0) {
+            Some(delay) => self.delay_retry(ctx, sequence, delay, now),
+            None if count >= self.definition.settings.deliver_max => self.give_up(ctx, sequence),
+            None => {
+                // The next leader must not count the job as running, or failed jobs could use up `max_ack_pending`.
+                if self.fairness.is_some() && has_failed {
+                    self.delay_retry(ctx, sequence, 0, now);
+                }
+                self.requeue(sequence);
+            }
+        }
+        has_failed
+    }
+
+    /// Backdates a pending message's ack wait, so that it ends after the delay.
+    fn delay_retry(&mut self, ctx: &Context<'_>, sequence: u64, delay: i64, now: Timestamp) {
+        let (Some(pending), due) = (self.state.pending.get_mut(&sequence), now.0.saturating_add(delay))
+        else {
+            return;
         };
-        // Backdate the ack wait, so that it ends after the delay.
-        let wait = self.definition.settings.wait(count).unwrap_or(0);
-        let at = Timestamp(now.0.saturating_add(delay).saturating_sub(wait));
-        self.postpone(sequence, at, now);
+        let at = Timestamp(due.saturating_sub(self.definition.settings.wait(pending.count).unwrap_or(0)));
+        pending.at = at;
+        let operation = match ctx.outside.cluster_version().allows(Feature::RetryStates) {
+            true => Operation::Naked { sequence, at },
+            false => Operation::Postponed { sequence, at },
+        };
+        self.journal.record(operation, now);
         self.queue.remove(sequence);
+        self.changed(sequence);
         self.deadlines.trim(&self.state, &self.definition.settings);
-        self.deadlines.push(Timestamp(now.0.saturating_add(delay)), sequence);
+        self.deadlines.push(Timestamp(due), sequence);
         self.report.delivered_at = Some(now);
     }
 
@@ -114,39 +139,42 @@ impl WorkingCopy {
         self.journal.record(Operation::Postponed { sequence, at }, now);
     }
 
-    /// Also `None` if `reader` has begun to wait.
-    pub(crate) fn next_redelivery(
+    #[inline]
+    pub(crate) fn first_redelivery(&mut self) -> Option<u64> {
+        self.queue.first()
+    }
+
+    /// Reads a queued message. `None` means that it cannot be delivered again, and has left the queue.
+    pub(crate) fn redelivery(
         &mut self,
         ctx: &mut Context<'_>,
         reader: &mut Reader,
-    ) -> Option<Candidate> {
-        while let Some(sequence) = self.queue.first() {
-            let count = self.state.pending.get(&sequence).map(|pending| pending.count);
-            match (count, self.state.message(sequence, || reader.load(ctx.store, ctx.effects, sequence))) {
-                (_, Err(Error::Cold(_))) => return None,
-                (Some(count), _) if count >= self.definition.settings.deliver_max => {
-                    self.give_up(ctx, sequence)
-                }
-                (Some(count), Ok(Some(message))) => {
-                    return Some(Candidate { message, delivery: count + 1, key: None });
-                }
-                // The message waits for its commit, together with its first delivery.
-                (Some(_), Ok(None))
-                    if self.journal.held_bytes() > 0 && sequence > ctx.store.state().last_sequence =>
-                {
-                    return None;
-                }
-                // The message was lost to damage.
-                (Some(_), Ok(None)) => self.exhaust(sequence, ctx.now()),
-                (_, Err(error)) => {
-                    ctx.effects.push(Effect::Damaged(error.damage()));
-                    self.deadlines.push(ctx.now().saturating_add(READ_AGAIN), sequence);
-                }
-                _ => {}
+        sequence: u64,
+    ) -> Result<Option<Candidate>, Idle> {
+        let count = self.state.pending.get(&sequence).map(|pending| pending.count);
+        match (count, self.state.message(sequence, || reader.load(ctx.store, ctx.effects, sequence))) {
+            (_, Err(Error::Cold(_))) => return Err(Idle::Later),
+            (Some(count), _) if count >= self.definition.settings.deliver_max => self.give_up(ctx, sequence),
+            (Some(count), Ok(Some(message))) => {
+                return Ok(Some(Candidate { message, delivery: count + 1, key: None }));
             }
-            self.queue.remove(sequence);
+            // The message waits for its commit, together with its first delivery.
+            (Some(_), Ok(None))
+                if self.journal.held_bytes() > 0 && sequence > ctx.store.state().last_sequence =>
+            {
+                return Err(Idle::Later);
+            }
+            // The message was lost to damage.
+            (Some(_), Ok(None)) => self.exhaust(sequence, ctx.now()),
+            (_, Err(error)) => {
+                ctx.effects.push(Effect::Damaged(error.damage()));
+                self.deadlines.push(ctx.now().saturating_add(READ_AGAIN), sequence);
+            }
+            _ => {}
         }
-        None
+        self.queue.remove(sequence);
+        self.changed(sequence);
+        Ok(None)
     }
 
     /// Handles a message that has reached `max_deliver`.
@@ -171,10 +199,10 @@ impl WorkingCopy {
         let (count, cause) = (jobs.len(), Cause::Terminated(reason.into()));
         for message in jobs {
             let alias = message.sequence;
-            if self.state.parked.contains(&alias) {
-                // Only a pending message can be given up. This bypasses the order of keys, so their index is built again.
-                self.keys = Keys::default();
-                self.deliver(&Candidate { message, delivery: 1, key: None }, now);
+            if self.state.parked.contains(alias) {
+                // Only a pending message can be given up. This bypasses the order of keys, so their indexes are built again.
+                (self.keys, self.fairness) = (Keys::default(), fair::new_index(&self.definition.settings));
+                self.deliver(&Candidate { message, delivery: 1, key: None }, Holder::ANONYMOUS, now);
             }
             self.begin_dead_letter(ctx, alias, &cause, now);
         }
@@ -186,6 +214,7 @@ impl WorkingCopy {
         self.keys.release(sequence);
         self.state.exhaust(sequence);
         self.queue.remove(sequence);
+        self.changed(sequence);
         self.is_ready = true;
         self.journal.record(Operation::Exhausted { sequence }, now);
     }
@@ -221,6 +250,7 @@ impl WorkingCopy {
         }
         if self.state.give_up(sequence, cause.clone()) {
             self.queue.remove(sequence);
+            self.changed(sequence);
             self.journal.record_given_up(sequence, cause, now);
         }
     }

@@ -1,0 +1,318 @@
+//! Fair delivery, and backlogs of any size behind an ordering key.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use api::duration::Nanos;
+use api::jetstream::consumer::{AckPolicy, ConsumerConfig};
+use api::jetstream::stream::Retention;
+use bytes::Bytes;
+use jetstream::consumer::{AckSubject, Consumer, RemoveReason};
+use jetstream::outside::Outside;
+use jetstream::{ClusterVersion, Feature};
+use store::stream::StreamStore;
+
+use crate::consumer::harness::{Entry, Harness, World};
+
+fn fair() -> ConsumerConfig {
+    ConsumerConfig {
+        durable_name: "c".into(),
+        ack_policy: AckPolicy::Explicit,
+        ack_wait: Nanos::from_secs(1000),
+        max_waiting: 512,
+        fairness_key: "tokens:1".into(),
+        ..ConsumerConfig::default()
+    }
+}
+
+fn ordered() -> ConsumerConfig {
+    let ordering_key = "tokens:1".into();
+    ConsumerConfig { fairness_key: String::new(), ordering_key, max_ack_pending_per_subject: 1, ..fair() }
+}
+
+#[derive(Debug, Clone)]
+struct Job {
+    subject: String,
+    sequence: u64,
+    reply: Bytes,
+}
+
+struct Queue(Harness);
+
+impl Queue {
+    fn new(config: &ConsumerConfig, jobs: &[(&str, usize)]) -> Self {
+        let mut queue = Self(Harness::new(1, Retention::WorkQueue, config, Vec::new()));
+        jobs.iter().for_each(|(subject, count)| queue.publish(subject, *count));
+        queue
+    }
+
+    fn apply(&mut self, entry: Entry) {
+        self.0.log.push(entry);
+        self.0.settle();
+    }
+
+    fn publish(&mut self, subject: &str, count: usize) {
+        let entry = self.0.append_entry(subject, b"x");
+        self.0.log.extend(std::iter::repeat_n(entry, count));
+        self.0.settle();
+    }
+
+    fn fetch(&mut self, count: usize) -> Vec<Job> {
+        self.0.pull("in", &format!(r#"{{"batch":{count},"no_wait":true}}"#));
+        self.0.settle();
+        // A pull that a limit holds up would take later jobs.
+        self.0.world.interest.clear();
+        let job = |own: jetstream::effect::Deliver| Job {
+            subject: String::from_utf8_lossy(&own.subject).into_owned(),
+            sequence: AckSubject::parse(&own.reply).unwrap().tokens.unwrap().stream_sequence,
+            reply: own.reply,
+        };
+        let jobs = self.0.deliveries().into_iter().map(job).collect();
+        self.0.with(|consumer, ctx| consumer.info(ctx));
+        jobs
+    }
+
+    fn subjects(&mut self, count: usize) -> String {
+        Vec::from_iter(self.fetch(count).into_iter().map(|job| job.subject)).join(" ")
+    }
+
+    fn answer(&mut self, jobs: &[Job], body: &str) {
+        jobs.iter().for_each(|job| self.0.ack(&job.reply, body.as_bytes(), None));
+        self.0.settle();
+    }
+
+    /// A new leader starts from a checkpoint. Returns the checkpoint's size.
+    fn fail_over(&mut self) -> usize {
+        let state = self.0.replica.state();
+        self.0.replica.consumer = Consumer::restore(&state).unwrap();
+        assert_eq!(self.0.replica.state(), state);
+        self.0.with(|consumer, ctx| consumer.lead(ctx));
+        self.0.advance(Duration::ZERO);
+        self.0.settle();
+        state.len()
+    }
+
+    fn waiting(&mut self) -> u64 {
+        self.0.with(|consumer, ctx| consumer.info(ctx)).num_pending
+    }
+}
+
+#[test]
+fn the_key_with_the_fewest_running_jobs_goes_first_and_equals_take_turns() {
+    let mut queue = Queue::new(&fair(), &[("a", 100)]);
+    assert_eq!(queue.subjects(3), "a a a", "one key alone gets all workers");
+    queue.publish("b", 4);
+    queue.publish("c", 1);
+    assert_eq!(queue.subjects(8), "b c b b a b a a");
+    let mut queue = Queue::new(&fair(), &[("a", 3), ("b", 1), ("c", 2)]);
+    let one_worker = (0..6).map(|_| {
+        let jobs = queue.fetch(1);
+        queue.answer(&jobs, "+ACK");
+        jobs[0].sequence
+    });
+    assert_eq!(Vec::from_iter(one_worker), [1, 4, 5, 2, 6, 3]);
+    assert_eq!(queue.0.replica.store.state().messages, 0);
+}
+
+#[test]
+fn waiting_retries_stop_only_their_own_key_also_under_a_new_leader() {
+    for nak in ["-NAK 100s", "-NAK"] {
+        for (config, expected) in
+            [(fair(), "b b"), (ConsumerConfig { fairness_key: String::new(), ..fair() }, "")]
+        {
+            let mut queue = Queue::new(&ConsumerConfig { max_ack_pending: 4, ..config }, &[("a", 10)]);
+            let failed = queue.fetch(10);
+            assert_eq!(failed.len(), 4, "running jobs count against the limit");
+            queue.answer(&failed, nak);
+            queue.publish("b", 2);
+            queue.fail_over();
+            let jobs = queue.fetch(10);
+            let new = jobs.iter().filter(|job| job.sequence > 4).map(|job| &*job.subject);
+            assert_eq!(
+                Vec::from_iter(new.filter(|own| *own == "b" || nak != "-NAK")).join(" "),
+                expected,
+                "{nak}"
+            );
+            queue.answer(&jobs, "+ACK");
+            queue.0.advance(Duration::from_secs(1000));
+            while let jobs @ [_, ..] = &queue.fetch(10)[..] {
+                queue.answer(jobs, "+ACK");
+            }
+            assert_eq!(queue.0.replica.store.state().messages, 0);
+        }
+    }
+}
+
+#[test]
+fn a_burst_of_any_size_holds_up_no_other_key_and_its_checkpoint_stays_small() {
+    const BURST: usize = 140_000;
+    for config in [fair(), ordered()] {
+        let mut queue = Queue::new(&config, &[("a", BURST), ("b", 1)]);
+        assert_eq!(queue.subjects(2), "a b");
+        queue.publish("c", 1);
+        assert!(queue.fail_over() < BURST / 4);
+        assert_eq!((queue.subjects(1), queue.waiting()), ("c".into(), BURST as u64 - 1));
+        queue.apply(Entry::PurgeUpTo(BURST as u64 - 1));
+        queue.0.advance(Duration::from_secs(1000));
+        assert!(queue.fetch(10).iter().any(|job| job.sequence == BURST as u64));
+    }
+}
+
+#[test]
+fn before_its_cluster_version_a_hot_ordering_key_still_blocks_and_the_old_format_is_written() {
+    let mut queue = Queue::new(&ordered(), &[]);
+    queue.0.world.limits().cluster_version.set(ClusterVersion(Feature::LargeBacklogs.since().0 - 1));
+    queue.publish("a", 70_000);
+    queue.publish("b", 1);
+    let jobs = queue.fetch(2);
+    queue.answer(&jobs, "-NAK 1h");
+    assert_eq!((jobs.len(), queue.0.replica.state()[0]), (1, 1));
+    assert!(queue.0.with(|consumer, ctx| consumer.info(ctx)).subjects_ack_pending.unwrap().is_blocked);
+}
+
+#[test]
+fn a_job_costs_the_same_behind_a_tenfold_backlog() {
+    let work = |backlog| {
+        let mut queue = Queue::new(&fair(), &[("a", backlog)]);
+        let before = store::stream::work::total();
+        for _ in 0..50 {
+            queue.publish("b", 1);
+            let jobs = queue.fetch(2);
+            queue.answer(&jobs, "+ACK");
+        }
+        store::stream::work::total() - before
+    };
+    let [small, large] = [2_000, 20_000].map(work);
+    assert!(small > 0 && large < 2 * small, "{small} {large}");
+}
+
+#[test]
+fn it_can_be_turned_on_changed_and_turned_off_with_a_backlog() {
+    let plain = ConsumerConfig { fairness_key: String::new(), ..fair() };
+    let mut queue = Queue::new(&plain, &[("a.1", 4), ("a.2", 4), ("b.1", 4)]);
+    assert_eq!(queue.subjects(1), "a.1");
+    queue.apply(Entry::Update(fair().into()));
+    assert_eq!(queue.subjects(3), "b.1 a.1 b.1");
+    queue.apply(Entry::Update(ConsumerConfig { fairness_key: "subject".into(), ..fair() }.into()));
+    assert_eq!(queue.subjects(2), "a.2 a.2");
+    queue.apply(Entry::Update(plain.into()));
+    assert_eq!(queue.subjects(10), "a.1 a.1 a.2 a.2 b.1 b.1");
+}
+
+#[test]
+fn jobs_that_a_new_filter_excludes_stay_in_the_stream_undelivered() {
+    let mut queue = Queue::new(&fair(), &[("a", 3), ("b", 2)]);
+    queue.apply(Entry::Update(ConsumerConfig { filter_subject: "b".into(), ..fair() }.into()));
+    assert_eq!((queue.subjects(10), queue.waiting()), ("b b".into(), 0));
+    assert_eq!(queue.0.replica.store.state().messages, 5);
+}
+
+#[test]
+fn more_keys_than_the_limit_wait_in_stream_order() {
+    const KEYS: usize = 70_000;
+    let mut queue = Queue::new(&ConsumerConfig { fairness_key: "subject".into(), ..fair() }, &[]);
+    let entries = Vec::from_iter((0..KEYS).map(|key| queue.0.append_entry(&format!("k{key}"), b"")));
+    queue.0.log.extend(entries);
+    queue.0.settle();
+    assert!((65_536..67_000).contains(&queue.0.replica.consumer.delivered().stream));
+    let jobs = queue.fetch(KEYS);
+    assert!(jobs.iter().map(|job| job.sequence).eq(1..=KEYS as u64), "{}", jobs.len());
+}
+
+/// What workers know of the jobs, by sequence. A subject is a fairness key and an ordering key within it.
+#[derive(Default)]
+struct Model {
+    waiting: BTreeMap<u64, String>,
+    running: BTreeMap<u64, Job>,
+    /// They have got a NAK, and are due at this step.
+    retrying: BTreeMap<u64, (String, u64)>,
+    is_ordered: bool,
+}
+
+const LIMIT: usize = 5;
+
+impl Model {
+    /// The oldest job of each key that a worker may get.
+    fn available(&self, now: u64) -> BTreeMap<&str, u64> {
+        let running = self.running.values().map(|job| &job.subject);
+        let mut busy = BTreeSet::from_iter(running.chain(self.retrying.values().map(|(subject, _)| subject)));
+        let mut first = BTreeMap::new();
+        for (sequence, (subject, _)) in self.retrying.iter().filter(|(_, (_, due))| *due <= now) {
+            first.entry(&subject[..1]).or_insert(*sequence);
+        }
+        for (sequence, subject) in &self.waiting {
+            let retrying = self.retrying.values().filter(|(own, _)| own[..1] == subject[..1]).count();
+            if (busy.insert(subject) || !self.is_ordered) && retrying < LIMIT {
+                first.entry(&subject[..1]).or_insert(*sequence);
+            }
+        }
+        first
+    }
+
+    fn check_pull(&mut self, job: Option<Job>, now: u64, seed: u64) {
+        let available = if self.running.len() < LIMIT { self.available(now) } else { BTreeMap::new() };
+        let Some(job) = job else { return assert!(available.is_empty(), "a worker idles, seed {seed}") };
+        let running = |key: &str| self.running.values().filter(|own| own.subject.starts_with(key)).count();
+        assert_eq!(available.get(&job.subject[..1]), Some(&job.sequence), "seed {seed}");
+        assert_eq!(
+            available.keys().map(|key| running(key)).min(),
+            Some(running(&job.subject[..1])),
+            "seed {seed}"
+        );
+        self.forget(job.sequence);
+        self.running.insert(job.sequence, job);
+    }
+
+    fn forget(&mut self, sequence: u64) {
+        self.waiting.remove(&sequence);
+        self.running.remove(&sequence);
+        self.retrying.remove(&sequence);
+    }
+}
+
+#[test]
+fn each_pull_gets_the_oldest_available_job_of_a_key_with_the_fewest_running() {
+    for seed in 0..200 {
+        let (mut random, mut now) = (World::new(seed), 0);
+        let mut model = Model { is_ordered: seed % 2 == 1, ..Model::default() };
+        let per_subject = model.is_ordered.into();
+        let config = ConsumerConfig {
+            max_ack_pending: LIMIT as i64,
+            max_ack_pending_per_subject: per_subject,
+            ..fair()
+        };
+        let mut queue = Queue::new(&config, &[]);
+        for _ in 0..400 {
+            let mut below = |bound: usize| random.random() as usize % bound.max(1);
+            let running = model.running.values().nth(below(model.running.len())).cloned();
+            match (below(20), running) {
+                (0..5, _) => {
+                    let subject = format!("{}.{}", ["a", "a", "a", "b", "c"][below(5)], below(7));
+                    queue.publish(&subject, 1);
+                    model.waiting.insert(queue.0.replica.store.state().last_sequence, subject);
+                }
+                (5..7, Some(job)) => {
+                    model.forget(job.sequence);
+                    queue.answer(&[job], "+ACK");
+                }
+                (7..10, Some(job)) => {
+                    let delay = below(3) as u64 * 2;
+                    model.forget(job.sequence);
+                    model.retrying.insert(job.sequence, (job.subject.clone(), now + delay));
+                    queue.answer(&[job], &format!("-NAK {delay}s"));
+                }
+                (10, _) => {
+                    now += 1;
+                    queue.0.advance(Duration::from_secs(1));
+                }
+                (11, _) if below(3) == 0 => _ = queue.fail_over(),
+                (12, _) if let Some(&sequence) = model.waiting.keys().nth(below(model.waiting.len())) => {
+                    model.forget(sequence);
+                    queue.apply(Entry::Remove { sequence, reason: RemoveReason::Deleted });
+                }
+                _ => model.check_pull(queue.fetch(1).pop(), now, seed),
+            }
+            assert_eq!(queue.waiting(), model.waiting.len() as u64, "seed {seed}");
+        }
+    }
+}
