@@ -139,6 +139,8 @@ features! {
         LargeBacklogs,
         /// Jobs that are still known to wait for a retry after a leader change
         RetryStates,
+        /// Counts of the jobs and dead letters that leave a stream without a consumer
+        UnprocessedCounts,
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 
-use api::jetstream::health::{ConsumerHealth, Kind, Problem, Severity, StreamHealth};
+use api::jetstream::health::{ConsumerHealth, Kind, Problem, Severity, StreamHealth, Tally};
 use engine::{Engine, StreamEntry};
 use jetstream::request::{HealthDetail, Request, Response};
 
@@ -16,6 +16,18 @@ const STREAMS_AT_ONCE: usize = 64;
 const PROBLEMS_MAX: usize = 200;
 
 type Series = (&'static str, &'static str, &'static str, fn(&ConsumerHealth) -> Option<f64>);
+
+type Counter = (&'static str, &'static str, fn(&StreamHealth) -> Tally);
+
+const STREAM: [Counter; 3] = [
+    ("rejected", "Publishes that a stream has rejected", |own| own.rejected),
+    (
+        "removed_unread",
+        "Jobs and dead letters without a consumer that a stream's limits have removed",
+        |own| own.removed_unread,
+    ),
+    ("unwanted", "Messages that an interest stream has dropped unread", |own| own.unwanted),
+];
 
 const CONSUMER: [Series; 12] = [
     (
@@ -133,10 +145,16 @@ impl Health {
                 text.sample(name, &labels, 1.0);
             }
         }
-        let name = "myelin_jetstream_stream_rejected_total";
-        text.family(name, "counter", "Publishes that a stream has rejected");
-        for (account, stream, health) in &self.streams {
-            text.sample(name, &[("account", account), ("stream_name", stream)], health.rejected.count as f64);
+        for (name, help, tally) in STREAM {
+            let name = format!("myelin_jetstream_stream_{name}_total");
+            text.family(&name, "counter", help);
+            for (account, stream, health) in &self.streams {
+                text.sample(
+                    &name,
+                    &[("account", account), ("stream_name", stream)],
+                    tally(health).count as f64,
+                );
+            }
         }
         for (name, kind, help, value) in CONSUMER {
             let name = format!("myelin_jetstream_consumer_{name}");

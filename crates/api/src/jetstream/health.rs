@@ -64,7 +64,7 @@ policy! {
         ReplicaBehind = "ReplicaBehind",
         /// A stream's replicas are being changed.
         Moving = "Moving",
-        /// The stream's limits have removed messages that a consumer had not finished.
+        /// The stream's limits have removed messages that a consumer had not finished, or jobs or dead letters without one.
         RemovedUnread = "RemovedUnread",
         /// Messages have reached `max_deliver`, and got no dead letter.
         Exhausted = "Exhausted",
@@ -98,6 +98,8 @@ policy! {
         UnknownOption = "UnknownOption",
         /// Most of the recent attempts have ended with a NAK or a timeout.
         Failing = "Failing",
+        /// An interest stream has dropped messages that no consumer wanted.
+        Unwanted = "Unwanted",
         /// The consumer is paused.
         Paused = "Paused",
         /// A kind of a later release.
@@ -174,6 +176,12 @@ pub struct StreamHealth {
     /// The error of the latest.
     #[serde(skip_serializing_if = "is_zero")]
     pub last_rejection: String,
+    /// Jobs and dead letters that its limits have removed while no consumer read their subject.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub removed_unread: Tally,
+    /// Messages that an interest stream has dropped unread, because no consumer matched them or their consumer went.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub unwanted: Tally,
     /// Unfinished replayed jobs. The consumers hold them, so the stream's state does not count them.
     #[serde(skip_serializing_if = "is_zero")]
     pub replaying: u64,

@@ -6,12 +6,12 @@ use api::Time;
 use api::duration::uptime_text;
 use api::jetstream::account::{AccountStats, Limits};
 use api::jetstream::health::Severity::{Critical, Info, Warning};
-use api::jetstream::health::{Kind, Problem};
+use api::jetstream::health::{Kind, Problem, StreamHealth};
 use api::jetstream::option_keys;
 use api::jetstream::stream::{Retention, StreamInfo};
 
 use super::capacity;
-use super::found::{Found, STALL, messages, percent};
+use super::found::{Found, STALL, is_recent, messages, percent};
 use crate::headroom::{LimitUse, NEARLY_FULL_PERCENT};
 
 /// How long a loss of stored messages remains a problem.
@@ -34,6 +34,7 @@ pub fn add_to_stream(info: &mut StreamInfo, losses: Losses, near_limits: &[Limit
     let mut found =
         Found { stream: &info.config.name, consumer: "", problems: std::mem::take(&mut health.problems) };
     check_messages(&mut found, info, losses);
+    check_unprocessed(&mut found, info, &health);
     capacity::check(&mut found, info, &health, near_limits);
     for source in info.mirror.iter().chain(&info.sources) {
         // An unreachable origin causes no error. `active` is negative before its first heartbeat.
@@ -72,6 +73,31 @@ pub fn add_to_stream(info: &mut StreamInfo, losses: Losses, near_limits: &[Limit
     found.apply_metadata(&info.config.metadata, &option_keys::OF_STREAM);
     health.problems = found.worst_first();
     info.health = Some(health);
+}
+
+fn check_unprocessed(found: &mut Found<'_>, info: &StreamInfo, health: &StreamHealth) {
+    let StreamHealth { removed_unread: removed, unwanted, .. } = *health;
+    if removed.count > 0 {
+        let (count, is_log) = (messages(removed.count), info.config.retention == Retention::Limits);
+        let detail = match is_log {
+            true => format!(
+                "Its limits have removed {count} on a dead-letter subject. Replay them sooner, or raise the limits."
+            ),
+            false => {
+                format!("Its limits have removed {count} that no consumer reads. Create a consumer for them.")
+            }
+        };
+        found.add(if is_recent(removed, info.ts) { Critical } else { Info }, Kind::RemovedUnread, detail);
+    }
+    // MQTT publishes to topics that no session wants all the time.
+    if is_recent(unwanted, info.ts) && !info.config.name.starts_with("$MQTT_") {
+        let (severity, remedy) = match info.state.consumer_count {
+            0 => (Warning, "It has no consumer. Create one, without an inactive threshold"),
+            _ => (Info, "If a consumer should get them, check its filter"),
+        };
+        let detail = format!("Has dropped {} that no consumer wanted. {remedy}.", messages(unwanted.count));
+        found.add(severity, Kind::Unwanted, detail);
+    }
 }
 
 fn check_messages(found: &mut Found<'_>, info: &StreamInfo, losses: Losses) {

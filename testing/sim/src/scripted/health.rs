@@ -99,6 +99,7 @@ fn healthy() -> Vec<Setup> {
         queue("idle").load(0, 0),
         queue("idle-without-workers").load(0, 0).stops_at(0),
         log("archive-without-consumers").consumer(Value::Null),
+        log("ring-buffer-without-consumers").stream(json!({"max_msgs": 5})).consumer(Value::Null),
         log("ring-buffer").stream(json!({"max_msgs": 5})),
         log("bucket-with-slow-reader").stream(json!({"max_msgs_per_subject": 1})).job_time(20),
         log("expiring-events").stream(json!({"max_age": 120 * SECOND})),
@@ -218,6 +219,35 @@ fn misconfigured() -> Vec<Setup> {
             .stream(json!({"max_age": 120 * SECOND}))
             .stops_at(0)
             .is("critical RemovedUnread"),
+        queue("expires-without-consumer")
+            .stream(json!({"retention": "workqueue", "max_age": 5 * SECOND}))
+            .consumer(Value::Null)
+            .is("critical RemovedUnread"),
+        log("few-letters")
+            .load(0, 0)
+            .stream(json!({"max_msgs": 10}))
+            .consumer(Value::Null)
+            .is("critical RemovedUnread"),
+        log("brief-letters")
+            .load(0, 0)
+            .stream(json!({"max_age": 5 * SECOND}))
+            .consumer(Value::Null)
+            .is("critical RemovedUnread"),
+        queue("fills-few-letters")
+            .consumer(json!({"dead_letter_subject": "few-letters.a"}))
+            .answers(|_, _| "+TERM"),
+        queue("fills-brief-letters")
+            .consumer(json!({"dead_letter_subject": "brief-letters.a"}))
+            .answers(|_, _| "+TERM"),
+        queue("consumer-expires")
+            .stream(json!({"retention": "interest"}))
+            .consumer(json!({"inactive_threshold": 60 * SECOND}))
+            .stops_at(0)
+            .is("warning Unwanted"),
+        queue("interest-with-typo")
+            .stream(json!({"retention": "interest"}))
+            .consumer(json!({"filter_subject": "interest-with-typo.dta"}))
+            .is("info Unwanted"),
         log("full").stream(json!({"max_msgs": 3, "discard": "new"})).is("critical Full"),
         log("messages-too-large").stream(json!({"max_msg_size": 1})).is("warning Rejecting"),
         log("orphan")

@@ -209,5 +209,6 @@ impl Leader {
         self.working = WorkingCopy::new(committed, journal, ctx.now());
         self.cursor = Cursor::new(committed.state());
         self.dead_letters = None;
+        self.statistics.iter_mut().for_each(|own| own.delivered_at.clear());
     }
 }

@@ -62,6 +62,7 @@ impl Leader {
                 self.statistics.get_or_insert_default().naked += u64::from(has_failed);
             }
             Verb::Progress => {
+                self.statistics.get_or_insert_default().note_progress(working.state(), sequence);
                 working.postpone(sequence, now, now);
                 working.report.delivered_at = Some(now);
             }

@@ -143,6 +143,7 @@ impl Proposer {
         effects.awaited |= consumers
             .take_commands(&mut effects.proposal, proposed, |id, loss, count| losses.push((id, loss, count)));
         losses.into_iter().for_each(|(id, loss, count)| self.tallies.count_loss(ctx, id, loss, count));
+        self.tallies.count_unprocessed(ctx);
     }
 
     pub(super) fn propose_tallies(&mut self, ctx: &mut Context<'_>) {

@@ -1,4 +1,4 @@
-//! Counts rejected publishes and the messages that consumers did not finish, and logs the totals once a second.
+//! Counts rejected publishes and the messages that were not processed, and logs the totals once a second.
 
 use std::time::Duration;
 
@@ -22,6 +22,8 @@ pub(super) struct Tallies {
     /// The totals that may be ahead of the committed ones.
     pub(super) changed: Notes,
     pub(super) due: Option<Timestamp>,
+    /// The replica's counts of removed and unwanted messages and of dead-letter subjects that are accounted for.
+    seen: Option<[u64; 3]>,
 }
 
 impl Tallies {
@@ -38,8 +40,37 @@ impl Tallies {
         self.changed.losses.entry(id).or_default().insert(loss, tally);
     }
 
-    fn add(&mut self, ctx: &Context<'_>, before: Option<Tally>, count: u64) -> Tally {
+    /// Adds the unprocessed messages that have left the stream since the last call.
+    #[inline]
+    pub(super) fn count_unprocessed(&mut self, ctx: &Context<'_>) {
+        let (own, committed) = (&ctx.state.unprocessed, &ctx.state.notes);
+        let now = [own.removed, own.unwanted, own.letter_subjects.len() as u64];
+        let [removed, unwanted, subjects] = self.seen.replace(now).unwrap_or([now[0], now[1], 0]);
+        if [removed, unwanted, subjects] == now
+            || !ctx.env.outside.cluster_version().allows(Feature::UnprocessedCounts)
+        {
+            return;
+        }
+        if own.removed > removed {
+            let before = self.changed.removed.as_deref().or(committed.removed.as_deref()).copied();
+            self.changed.removed = Some(Box::new(self.add(ctx, before, own.removed - removed)));
+        }
+        if own.unwanted > unwanted {
+            let before = self.changed.unwanted.as_deref().or(committed.unwanted.as_deref()).copied();
+            self.changed.unwanted = Some(Box::new(self.add(ctx, before, own.unwanted - unwanted)));
+        }
+        if subjects != now[2] && !own.letter_subjects.is_subset(&committed.letter_subjects) {
+            self.changed.letter_subjects = &own.letter_subjects - &committed.letter_subjects;
+            self.schedule(ctx);
+        }
+    }
+
+    fn schedule(&mut self, ctx: &Context<'_>) {
         self.due.get_or_insert_with(|| ctx.now().saturating_add(LOG_WITHIN));
+    }
+
+    fn add(&mut self, ctx: &Context<'_>, before: Option<Tally>, count: u64) -> Tally {
+        self.schedule(ctx);
         Tally { count: before.unwrap_or_default().count + count, last: Some(api_time(ctx.now())) }
     }
 
@@ -48,6 +79,9 @@ impl Tallies {
         self.due.take()?;
         let committed = &ctx.state.notes;
         self.changed.rejected.take_if(|own| committed.rejected.as_ref() == Some(own));
+        self.changed.removed.take_if(|own| committed.removed.as_ref() == Some(own));
+        self.changed.unwanted.take_if(|own| committed.unwanted.as_ref() == Some(own));
+        self.changed.letter_subjects.retain(|own| !committed.letter_subjects.contains(own));
         self.changed.losses.retain(|id, losses| {
             losses.retain(|loss, tally| committed.loss(*id, *loss) != Some(*tally));
             !losses.is_empty() && ctx.state.consumers.get(*id).is_some()

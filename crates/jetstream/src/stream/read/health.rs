@@ -58,6 +58,10 @@ pub(super) fn of_stream(ctx: &Context<'_>, unlogged: Option<&Notes>) -> StreamHe
     };
     (health.rejected, health.last_rejection) =
         unlogged.rejected.as_deref().or(ctx.state.notes.rejected.as_deref()).cloned().unwrap_or_default();
+    let notes = &ctx.state.notes;
+    health.removed_unread =
+        unlogged.removed.as_deref().or(notes.removed.as_deref()).copied().unwrap_or_default();
+    health.unwanted = unlogged.unwanted.as_deref().or(notes.unwanted.as_deref()).copied().unwrap_or_default();
     if let Some((subject, count)) = find_unmatched_jobs(ctx) {
         let detail =
             format!("Jobs on {subject} match no consumer's filter, and stay in the work queue: {count}.");

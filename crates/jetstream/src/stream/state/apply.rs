@@ -177,10 +177,12 @@ impl ReplicatedState {
         } else if is_kept {
             self.last_values.appending(&*self.store, subject, sequence);
             self.store.append(message.as_append())?;
+            self.unprocessed.note_stored(subject, headers);
         } else if let Some(count) = &mut self.discarded {
             *count += u64::from(is_wanted);
             self.store.skip_to(sequence, timestamp)?;
         } else {
+            self.unprocessed.unwanted += 1;
             self.store.skip(message.as_append())?;
         }
         let id = if traits.id { header::find(headers, headers::MESSAGE_ID) } else { None };

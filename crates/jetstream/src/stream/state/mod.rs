@@ -27,6 +27,7 @@ mod schedules;
 mod source_scan;
 mod steps;
 mod subject_limit;
+mod unprocessed;
 
 use std::sync::Arc;
 
@@ -80,6 +81,7 @@ pub(super) struct ReplicatedState {
     pub(super) lineages: Lineages,
     pub(super) latest: Latest,
     pub(super) notes: Notes,
+    pub(super) unprocessed: unprocessed::Unprocessed,
     pub(super) fast_batches: LoggedBatches,
     /// Messages up to this sequence may have a TTL that the store does not know. Earlier releases do not record it,
     /// so only the leader reads it and no digest covers it.
@@ -114,6 +116,7 @@ impl ReplicatedState {
             lineages: Lineages::default(),
             latest: Latest::default(),
             notes: Notes::default(),
+            unprocessed: Default::default(),
             fast_batches: LoggedBatches::default(),
             unindexed_ttls: 0,
             config_version: 0,

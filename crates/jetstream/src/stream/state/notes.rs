@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::consumers::Consumers;
 use super::dedupe::IdDigest;
+use super::unprocessed::LETTER_SUBJECTS_MAX;
 use crate::consumer::Loss;
 use crate::source::{Receipt, index_name};
 
@@ -29,6 +30,15 @@ pub(crate) struct Notes {
     pub(crate) rejected: Option<Box<(Tally, String)>>,
     /// By consumer id.
     pub(crate) losses: BTreeMap<u64, BTreeMap<Loss, Tally>>,
+    /// Jobs and dead letters that limits have removed while no consumer read their subject.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) removed: Option<Box<Tally>>,
+    /// Messages that an interest stream has dropped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unwanted: Option<Box<Tally>>,
+    /// The subjects on which it has stored dead letters.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) letter_subjects: BTreeSet<Box<str>>,
     /// By the index name of the mirror or source.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) receipts: BTreeMap<Box<str>, Receipt>,
@@ -72,6 +82,10 @@ impl Notes {
 
     pub(crate) fn merge(&mut self, changed: Self, consumers: &Consumers) {
         self.rejected = changed.rejected.or_else(|| self.rejected.take());
+        self.removed = changed.removed.or_else(|| self.removed.take());
+        self.unwanted = changed.unwanted.or_else(|| self.unwanted.take());
+        let room = LETTER_SUBJECTS_MAX.saturating_sub(self.letter_subjects.len());
+        self.letter_subjects.extend(changed.letter_subjects.into_iter().take(room));
         if !changed.losses.is_empty() {
             changed
                 .losses
@@ -92,6 +106,9 @@ impl Notes {
     pub(crate) fn encode(&self) -> Option<Bytes> {
         let is_empty = self.rejected.is_none()
             && self.losses.is_empty()
+            && self.removed.is_none()
+            && self.unwanted.is_none()
+            && self.letter_subjects.is_empty()
             && self.receipts.is_empty()
             && self.replayed.is_empty();
         (!is_empty).then(|| serde_json::to_vec(self).ok()).flatten().map(Bytes::from)

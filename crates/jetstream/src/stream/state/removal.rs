@@ -34,6 +34,7 @@ impl ReplicatedState {
         reason: RemoveReason,
     ) -> Result<bool, StoreError> {
         let Some(removed) = self.remove_from_store(sequence, false)? else { return Ok(false) };
+        self.count_unprocessed(std::slice::from_ref(&removed), reason);
         let (consumers, mut ctx) = self.consumers_mut(env);
         consumers.removed(&mut ctx, &removed, reason);
         Ok(true)

@@ -39,6 +39,7 @@ impl RemovalBatch {
     }
 
     pub(super) fn flush(&mut self, state: &mut ReplicatedState, env: &mut Env<'_>) {
+        state.count_unprocessed(&self.removed, self.reason);
         let (consumers, mut ctx) = state.consumers_mut(env);
         consumers.removed_many(&mut ctx, &self.removed, self.reason);
         self.removed.clear();

@@ -184,7 +184,9 @@ impl ReplicatedState {
             return Ok(());
         }
         self.remove_matching(env, filter, from..=u64::MAX, move |state, sequence, subject| {
-            !state.is_needed(sequence, subject, except)
+            let is_unwanted = !state.is_needed(sequence, subject, except);
+            state.unprocessed.unwanted += u64::from(is_unwanted);
+            is_unwanted
         })
     }
 
@@ -194,7 +196,7 @@ impl ReplicatedState {
         env: &mut Env<'_>,
         filter: Filter,
         range: RangeInclusive<u64>,
-        is_done: impl Fn(&Self, u64, &[u8]) -> bool + Send + 'static,
+        is_done: impl Fn(&mut Self, u64, &[u8]) -> bool + Send + 'static,
     ) -> Result<(), StoreError> {
         let (mut from, last) = range.into_inner();
         self.in_steps(env, move |state, env| {
