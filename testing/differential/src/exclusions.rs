@@ -13,8 +13,8 @@ use crate::mode::Mode;
 use crate::step::{Action, BRIEF, LETTERS, Origin, Step};
 use crate::view::{View, is_blocked, is_filtered, is_ordered, origins};
 
-const MYELIN_OPTIONS: [&str; 5] =
-    ["ordering_key", "fairness_key", "max_ack_pending_per_subject", "deadline", "dead_letter_subject"];
+const MYELIN_OPTIONS: [&str; 4] =
+    ["ordering_key", "max_ack_pending_per_subject", "deadline", "dead_letter_subject"];
 
 type Reason = Option<&'static str>;
 
@@ -117,6 +117,7 @@ pub(crate) fn reason(mode: Mode, step: &Step, view: &View, earlier: &[Step]) -> 
         .or_else(|| situation.lost_state(mode))
         .or_else(|| situation.lost_memory(mode))
         .or_else(|| situation.dead_letters(mode))
+        .or_else(|| situation.options(mode))
         .or_else(|| {
             situation
                 .stream_difference()
@@ -363,6 +364,35 @@ impl Situation<'_> {
                     && (is_in_memory || self.consumer["config"]["mem_storage"] == true) =>
             {
                 "differs: the last release lets no request replace a durable that has returned empty"
+            }
+            _ => return None,
+        })
+    }
+
+    fn options(&self, mode: Mode) -> Reason {
+        let (step, config) = (self.step, &self.consumer["config"]);
+        let omits_metadata = |present: &Value| {
+            let keys = present["metadata"].as_object().into_iter().flat_map(|own| own.keys());
+            keys.filter(|key| key.starts_with("myelin.dev/")).any(|key| step.field("metadata")[key].is_null())
+        };
+        Some(match step.action {
+            _ if !mode.uses_last_release() => return None,
+            Action::CreateConsumer
+                if MYELIN_OPTIONS.iter().any(|name| !config[*name].is_null() && !step.has(name))
+                    || omits_metadata(config) =>
+            {
+                "differs: the last release does not keep the options that a request omits"
+            }
+            Action::UpdateConsumer if step.has("metadata") && omits_metadata(config) => {
+                "differs: the last release does not keep the options that a request omits"
+            }
+            Action::UpdateStream if step.has("metadata") && omits_metadata(self.config) => {
+                "differs: the last release does not keep the options that a request omits"
+            }
+            Action::UpdateConsumer
+                if is_ordered(config) && (step.has("filter_subject") || step.has("filter_subjects")) =>
+            {
+                "differs: the last release delivers held-back messages that a new filter excludes"
             }
             _ => return None,
         })

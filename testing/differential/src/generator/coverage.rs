@@ -87,6 +87,10 @@ fn every_field_of_a_consumer_is_generated_or_has_a_reason() {
         ("durable_name", "every request has it"),
         ("num_replicas", "the expected side is a single server"),
         ("deliver_group", "the client has one subscription for each consumer"),
+        (
+            "fairness_key",
+            "a new leader starts the turns afresh, so the order may differ; the simulator generates it",
+        ),
         ("direct", "only mirrors and sources set it"),
         ("sourcing", "only mirrors and sources set it"),
     ];
