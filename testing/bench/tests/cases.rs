@@ -264,6 +264,8 @@ fn long_compare_measures_every_cluster_case() {
         ("r3-keys-fetch", "percent of unordered"),
         ("r3-keys-workers", "percent of one"),
         ("r3-keys-election", "first delivery"),
+        ("r3-fair-cost", "CPU per fair job"),
+        ("r3-fair-burst", "after the kill"),
     ] {
         assert!(figure(&results, case, name) > 0.0, "{name} of {case}");
     }

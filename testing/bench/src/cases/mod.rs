@@ -224,7 +224,7 @@ const fn r3_publish(window: usize, setup: Setup) -> Case {
 }
 
 /// Three-server cases by name, in the order of the table.
-pub(crate) const CLUSTER: [(&str, Case); 16] = [
+pub(crate) const CLUSTER: [(&str, Case); 18] = [
     ("r3-publish-1-synced", r3_publish(1, Setup::Synced)),
     ("r3-publish-256", r3_publish(256, Setup::JetStream)),
     ("r3-publish-4000", r3_publish(4000, Setup::JetStream)),
@@ -241,6 +241,8 @@ pub(crate) const CLUSTER: [(&str, Case); 16] = [
     ("r3-keys-fetch", Case::Replicated(Replicated::KeyedFetch)),
     ("r3-keys-workers", Case::Replicated(Replicated::KeyedWorkers)),
     ("r3-keys-election", Case::Replicated(Replicated::KeyedElection)),
+    ("r3-fair-cost", Case::Replicated(Replicated::FairCost)),
+    ("r3-fair-burst", Case::Replicated(Replicated::FairBurst)),
 ];
 
 /// Application workloads by name, in the order of the table.

@@ -4,6 +4,7 @@
 
 mod consume;
 mod ephemeral;
+mod fairness;
 mod keys;
 mod kv;
 mod publish;

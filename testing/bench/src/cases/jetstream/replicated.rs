@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 
 use super::start::create_streams;
-use super::{JetStream, SIZE, STREAM, SUBJECT, Steady, Storage, create_stream, keys, named, rest, stored};
+use super::{
+    JetStream, SIZE, STREAM, SUBJECT, Steady, Storage, create_stream, fairness, keys, named, rest, stored,
+};
 use crate::cases::Settings;
 use crate::client::STORE_PATIENCE;
 use crate::cluster::{Cluster, ELECTION_TIMEOUT, poll};
@@ -46,6 +48,10 @@ pub(crate) enum Replicated {
     KeyedWorkers,
     /// The leader gets SIGKILL while a consumer with a header key holds messages back.
     KeyedElection,
+    /// A work queue with 10,000 fairness keys, beside one without a key.
+    FairCost,
+    /// A small tenant's jobs behind a burst, before and after the leader gets SIGKILL.
+    FairBurst,
 }
 
 impl Replicated {
@@ -67,6 +73,8 @@ impl Replicated {
             Self::KeyedFetch => keys::fetch(cluster.target(), settings),
             Self::KeyedWorkers => keys::workers(cluster.target(), settings),
             Self::KeyedElection => keys::election(cluster, settings),
+            Self::FairCost => fairness::cost(cluster.target(), settings),
+            Self::FairBurst => fairness::burst(cluster, settings),
         }
     }
 }
