@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use api::jetstream::stream::Retention;
 use crd::conditions::Reason;
 use crd::jetstream::metadata::OWNER;
 
@@ -27,7 +28,7 @@ pub(super) enum Verdict {
 }
 
 /// Judges a consumer that would be deleted now. That removes messages of an interest stream, so this fails while the stream's
-/// own tombstone waits.
+/// own tombstone waits, or its fate cannot be read.
 pub(super) async fn judge<K: Asset>(
     reconciler: &Reconciler<'_, K>,
     js: &Js<'_>,
@@ -38,13 +39,13 @@ pub(super) async fn judge<K: Asset>(
         && reconciler.object.options().deletion_policy.is_none()
         && displacement != Some(Displacement::Filter);
     let Some(mark) = reconciler.mark().await?.filter(|_| is_asked) else { return Ok(Verdict::Goes) };
+    let status = reconciler.status();
     let stream = match js.stream(&target.stream).await {
-        // Without that permission, the resource has never created the consumer.
+        Err(problem @ Problem::Stalled { .. }) if status.stream_owner().is_some() => return Err(problem),
         Err(Problem::Stalled { .. }) | Ok(None) => return Ok(Verdict::Goes),
         Ok(Some(stream)) => stream,
         Err(problem) => return Err(problem),
     };
-    let status = reconciler.status();
     let Some(owner) = mark.other_here(&stream.config.metadata) else {
         // Only `Retain` removes a mark.
         let was_retained = status.stream_owner().is_some() && !stream.config.metadata.contains_key(OWNER);
@@ -53,6 +54,11 @@ pub(super) async fn judge<K: Asset>(
     let holder = match holder::find(&reconciler.state.context, owner).await? {
         Holder::Gone => return Ok(Verdict::Stays),
         Holder::Present(holder) if holder.target == Some(Target::new(&target.stream, None)) => holder,
+        Holder::Unknown if stream.config.retention == Retention::Interest && stream.state.messages > 0 => {
+            let text =
+                format!("the operator may not read the resource that manages stream `{}`", target.stream);
+            return Err(Problem::stalled(Reason::PermissionDenied, text));
+        }
         Holder::Present(_) | Holder::Unknown => return Ok(Verdict::Goes),
     };
     let is_replaced = status.stream_owner().is_some_and(|known| known != owner.uid);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ::crd::jetstream::metadata::OWNER;
 use ::crd::jetstream::{Account, Consumer, Stream};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Secret;
@@ -199,6 +200,33 @@ async fn one_kubectl_command_keeps_the_consumer_of_a_retained_stream() {
     until_gone::<Consumer>(&world, "together").await;
     let left = person.js().consumers("s", |_| true).await.unwrap();
     assert_eq!(Vec::from_iter(left.iter().map(|info| &info.name)), ["together"]);
+}
+
+#[tokio::test]
+async fn a_consumer_of_an_interest_stream_with_an_unreadable_owner_waits_for_a_policy() {
+    let (world, broker) = world(LONG).await;
+    let person = broker.person("a");
+    apply::<Stream>(&world, "model", stream("model", json!({}))).await.unwrap();
+    until_ready::<Stream>(&world, "model").await;
+    let mark = person.js().stream("model").await.unwrap().unwrap().config.metadata[OWNER]
+        .replace("/Stream/", "/Unknown/");
+    let config =
+        json!({ "name": "s", "subjects": ["s"], "retention": "interest", "metadata": { OWNER: mark } });
+    person.js().create_stream("s", &config).await.unwrap();
+    for name in ["empty", "full"] {
+        apply::<Consumer>(&world, name, consumer("s", name, json!({}))).await.unwrap();
+        until_ready::<Consumer>(&world, name).await;
+    }
+    delete::<Consumer>(&world, "empty").await;
+    person.publish("s").await;
+    prune::<Consumer>(&world, "full").await;
+    until_says::<Consumer>(&world, "full", ("Stalled", "True", "PermissionDenied")).await;
+    assert_eq!(messages(&person, "s").await, Some(1));
+    apply::<Consumer>(&world, "full", consumer("s", "full", json!({ "deletionPolicy": "Delete" })))
+        .await
+        .unwrap();
+    until_gone::<Consumer>(&world, "full").await;
+    assert!(person.js().consumer("s", "full").await.unwrap().is_none());
 }
 
 #[tokio::test]
