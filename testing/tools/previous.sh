@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the broker of an earlier release from this repository's history, once, and prints the path of the program.
-# That is the last release with an earlier cluster version, or with --last, the last release.
+# That is the release before the last, or with --last, the last release.
 # With --kubernetes, builds its operator too, and prints a directory with both images (tag `previous`) and the charts.
 set -euo pipefail
 cd "$(dirname "$0")/../.."

@@ -188,3 +188,32 @@ async fn a_message_that_has_expired_since_the_backup_is_no_longer_pending() {
     assert_eq!(js.ok("CONSUMER.INFO.jobs.worker", Value::Null).await["num_ack_pending"], 0);
     assert_eq!(delivery(&js.fetch_wait("jobs", "worker", 1).await[0]).stream_sequence, 2);
 }
+
+#[tokio::test]
+async fn a_fair_consumer_keeps_the_jobs_that_it_has_passed() {
+    let Some(s3) = S3::start().await else { return };
+    let server = server(&s3).await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "jobs", "subjects": ["job.*"], "retention": "workqueue"})).await;
+    fill(&mut js, "job.big", 5).await;
+    fill(&mut js, "job.small", 2).await;
+    js.consumer(
+        "jobs",
+        json!({"durable_name": "worker", "ack_policy": "explicit", "fairness_key": "subject"}),
+    )
+    .await;
+    let take = async |js: &mut JetStream, count| {
+        let jobs = js.fetch_wait("jobs", "worker", count).await;
+        for job in &jobs {
+            js.ack(job).await;
+        }
+        let mut sequences = Vec::from_iter(jobs.iter().map(|job| delivery(job).stream_sequence));
+        sequences.sort_unstable();
+        sequences
+    };
+    assert_eq!(take(&mut js, 2).await, [1, 6]);
+    create(&server, "first").await;
+    replace(&server, &mut js, "jobs").await;
+    assert_eq!(take(&mut js, 2).await, [2, 7]);
+    assert_eq!(take(&mut js, 3).await, [3, 4, 5]);
+}

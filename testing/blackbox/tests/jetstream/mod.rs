@@ -42,6 +42,7 @@ mod features;
 mod groups;
 mod imports;
 mod isolation;
+mod jobs;
 mod large_upgrade;
 mod lifecycle;
 mod limits;

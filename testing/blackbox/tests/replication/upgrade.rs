@@ -38,20 +38,17 @@ async fn long_memory_streams_stay_whole_and_available() {
     upgrade_in_turn(JetStreamCluster::start(&previous, 3).await, &previous, "memory").await;
 }
 
-/// The last release has this build's cluster version, so the one before it creates a cluster that can still be finalized.
 #[tokio::test]
 #[ignore = "long"]
 async fn long_an_upgrade_from_the_last_release_loses_nothing() {
-    let (Some(previous), Some(last)) = (Target::previous_release(), Target::last_release()) else { return };
-    let mut cluster = JetStreamCluster::start(&previous, 3).await;
-    cluster.upgrade(0..3, &last).await;
-    upgrade_in_turn(cluster, &last, "file").await;
+    let Some(last) = Target::last_release() else { return };
+    upgrade_in_turn(JetStreamCluster::start(&last, 3).await, &last, "file").await;
 }
 
 #[tokio::test]
 #[ignore = "long"]
 async fn long_the_last_release_is_refused_by_a_finalized_store_and_cluster() {
-    let Some(previous) = Target::previous_release() else { return };
+    let Some(previous) = Target::last_release() else { return };
     let current = Target::myelin();
     let mut cluster = JetStreamCluster::start(&current, 3).await;
     cluster.api(0, "STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3})).await;
@@ -74,7 +71,7 @@ async fn long_the_last_release_is_refused_by_a_finalized_store_and_cluster() {
     cluster[2].stop().await;
     std::fs::remove_dir_all(cluster.store_dir(2)).unwrap();
     cluster[2].restart_as(&previous).await;
-    let refusal = "supports cluster version 4, but 5 is active; upgrade that server";
+    let refusal = "supports cluster version 5, but 6 is active; upgrade that server";
     cluster[2].await_log(refusal).await;
     assert_eq!(cluster[2].get("/healthz").await.status, 503);
     let leader = cluster.meta_leader(0).await;
