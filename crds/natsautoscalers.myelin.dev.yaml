@@ -249,7 +249,7 @@ spec:
                     minimum: 1.0
                     type: integer
                   replicas:
-                    description: Minimum number of replicas during the fallback. minReplicas applies in any case.
+                    description: Minimum number of replicas during the fallback. Without it, the current number is kept. minReplicas applies in any case.
                     format: int32
                     maximum: 10000.0
                     minimum: 1.0

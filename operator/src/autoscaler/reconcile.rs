@@ -276,7 +276,8 @@ async fn scale(
     let Some(decision) = &mut outcome.decision else { return Ok(()) };
     let (running, mut survey) = (decide::running(&outcome.sources), Survey::default());
     if decision.desired < found.wanted && Survey::is_needed(object, running) {
-        survey = Box::pin(Survey::read(context, object, found)).await;
+        survey = Box::pin(Survey::read(context, object, found, &poll.links)).await;
+        outcome.unranked.clone_from(&survey.problem);
         *decision = survey.restrict(*decision, found, running, plan.limits(now));
     }
     let desired = decision.desired;
@@ -290,8 +291,7 @@ async fn scale(
         return Ok(());
     }
     let namespace = object.namespace().ok_or(Error::Incomplete("namespace"))?;
-    outcome.unranked = survey.problem.as_ref().map(ToString::to_string);
-    for (pod, cost) in survey.changed_costs(running) {
+    for (pod, cost) in survey.changed_costs() {
         match context.writer.annotate_pod(&namespace, &pod, COST, &cost.to_string()).await {
             Ok(()) => {}
             // The costs are essential only if the decision relies on them.

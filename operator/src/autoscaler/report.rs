@@ -275,10 +275,13 @@ fn scaling(object: &NatsAutoscaler, outcome: &Outcome) -> Finding {
             (Reason::LimitedByOrdering, "the ordering keys cannot occupy more replicas")
         }
         Cause::HeldBack(obstacle) => (Reason::HeldBack, obstacle.describe()),
-        Cause::JobsRunning => (
-            Reason::JobsRunning,
-            "scale-down waits for workers that have a job, or whose job may outlast terminationGracePeriodSeconds",
-        ),
+        Cause::JobsRunning => {
+            detail = format!(
+                "scale-down waits for workers that have a job, or whose job may outlast terminationGracePeriodSeconds{}",
+                unranked(outcome)
+            );
+            (Reason::JobsRunning, detail.as_str())
+        }
         Cause::Idle if decision.desired == 0 => {
             detail = format!("there is no work{}", expiry_warning(outcome).unwrap_or_default());
             (Reason::ScaledToZero, detail.as_str())
@@ -382,11 +385,17 @@ pub fn scaled(object: &NatsAutoscaler, outcome: &Outcome) -> Option<Event> {
         decision.desired,
         if decision.active { work(object, outcome) } else { "no work".to_owned() }
     );
-    if let Some(problem) = &outcome.unranked {
-        note.push_str("; cannot determine the idle pods: ");
-        note.push_str(problem);
-    }
+    note.push_str(&unranked(outcome));
     Some(events::event(EventType::Normal, reason, "Scale", note))
+}
+
+/// The end of a message, if the idle pods are not known.
+fn unranked(outcome: &Outcome) -> String {
+    outcome
+        .unranked
+        .as_ref()
+        .map(|problem| format!("; cannot determine the idle pods: {problem}"))
+        .unwrap_or_default()
 }
 
 /// The event for a changed condition, if it deserves one.

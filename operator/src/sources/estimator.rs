@@ -4,12 +4,13 @@
 use std::collections::VecDeque;
 
 use super::queue::Queue;
-use super::running::PROGRESS_AGE_MAX;
 
 /// Seconds of history.
 const HISTORY: f64 = 900.0;
 /// Seconds after which new pods are expected to work, and removed ones to be gone.
 const SETTLE: f64 = 30.0;
+/// Seconds for which a progress report shows that jobs are running.
+const PROGRESS_AGE_MAX: f64 = 60.0;
 /// Finished jobs over which a rate is measured.
 const SAMPLE_JOBS: f64 = 100.0;
 /// The same for throughputs that are compared.
@@ -363,7 +364,7 @@ impl Estimator {
     fn limit_while_stuck(&self, queue: &Queue, replicas: f64) -> (Obstacle, f64) {
         let recent = self.last(SETTLE);
         let least = if self.job_time.is_none() { replicas.max(FIRST_WORKERS) } else { replicas };
-        if self.last(PROGRESS_AGE_MAX.as_secs_f64()).has_progress {
+        if self.last(PROGRESS_AGE_MAX).has_progress {
             // The jobs are long. Pods that are still starting have none, so each step waits for the one before.
             let busy = queue.first_attempts().min(replicas).max(self.retry_workers());
             (Obstacle::LongJobs, least.max(busy * GROWTH_MAX))

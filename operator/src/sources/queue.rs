@@ -16,7 +16,9 @@ pub struct Queue {
     pub held_back: f64,
     /// Unacknowledged.
     pub in_flight: f64,
-    /// Those of them that were redelivered.
+    /// Those of them that workers have, if the server tells them from those that wait for a retry.
+    pub running: Option<RunningJobs>,
+    /// The unacknowledged messages that were redelivered.
     pub retrying: f64,
     /// The same from a server that reports no health, where it includes exhausted messages.
     pub redelivered: f64,
@@ -35,8 +37,6 @@ pub struct Queue {
     pub given_up: f64,
     /// `max_ack_pending` is reached.
     pub is_at_limit: bool,
-    /// The seconds for which a job can run without a progress report.
-    pub ack_wait: f64,
     /// The consumer's deadline in seconds.
     pub deadline: Option<f64>,
     /// The consumer is deleted after this time without a pull or a subscriber.
@@ -45,6 +45,15 @@ pub struct Queue {
     pub retries_forever: bool,
     /// An upper bound for the messages that have reached `max_deliver` and are still in the stream.
     pub exhausted: f64,
+}
+
+/// The jobs that workers have, or may have since before a leader change.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct RunningJobs {
+    /// Their number.
+    pub count: f64,
+    /// The most seconds for which one has been running; infinite if the server does not know.
+    pub longest: f64,
 }
 
 impl Queue {
@@ -57,7 +66,15 @@ impl Queue {
         let is_replaying = info.dead_letters.as_ref().is_some_and(|own| own.replaying > 0);
         let config = info.config.as_ref();
         let counts_acks = config.is_none_or(|own| own.ack_policy == AckPolicy::Explicit);
+        let jobs = health.and_then(|own| own.jobs.as_deref());
+        let running = jobs.map(|own| RunningJobs {
+            count: (own.running.count + own.unknown) as f64,
+            longest: if own.unknown > 0 { f64::INFINITY } else { own.longest_run.duration().as_secs_f64() },
+        });
+        let is_fair = config.is_some_and(|own| !own.fairness_key.is_empty());
+        let limited = running.filter(|_| is_fair).map_or(info.num_ack_pending, |own| own.count as i64);
         Self {
+            running,
             waiting: info.num_pending.saturating_sub(held_back) as f64,
             age: health.and_then(|own| own.oldest_waiting).map(|age| age.duration().as_secs_f64()),
             held_back: held_back as f64,
@@ -75,10 +92,7 @@ impl Queue {
                 as f64,
             given_up: health.map_or(0, |own| own.exhausted.count.saturating_add(own.dead_lettered.count))
                 as f64,
-            is_at_limit: config.is_some_and(|own| (1..=info.num_ack_pending).contains(&own.max_ack_pending)),
-            ack_wait: config
-                .and_then(|own| own.backoff.iter().chain([&own.ack_wait]).map(|it| it.duration()).max())
-                .map_or(0.0, |wait| wait.as_secs_f64()),
+            is_at_limit: config.is_some_and(|own| (1..=limited).contains(&own.max_ack_pending)),
             deadline: config.map(|own| own.deadline.duration().as_secs_f64()).filter(|own| *own > 0.0),
             inactive_threshold: config
                 .map(|own| own.inactive_threshold.duration())
@@ -89,10 +103,16 @@ impl Queue {
         }
     }
 
-    /// The unacknowledged messages that were delivered once. The others may only be waiting for their next attempt.
+    /// The most jobs that workers can have.
+    #[must_use]
+    pub fn running_max(&self) -> f64 {
+        self.running.map_or(self.in_flight, |own| own.count)
+    }
+
+    /// Those of them that were delivered once.
     #[must_use]
     pub fn first_attempts(&self) -> f64 {
-        self.in_flight - self.later_attempts()
+        (self.in_flight - self.later_attempts()).min(self.running_max())
     }
 
     /// The unacknowledged messages that were delivered more than once.
@@ -117,7 +137,7 @@ impl Queue {
     /// How many of these workers have stopped asking for messages because they may have one.
     #[must_use]
     pub fn without_pull(&self, workers: f64) -> f64 {
-        (workers - self.pulls).clamp(0.0, self.in_flight)
+        (workers - self.pulls).clamp(0.0, self.running_max())
     }
 
     /// Whether a worker has reported progress since an earlier poll. A delivery in between hides the report.
@@ -143,12 +163,15 @@ impl Queue {
             active_at: self.active_at.max(other.active_at),
             exhausted: self.exhausted + other.exhausted,
             in_flight: self.in_flight + other.in_flight,
+            running: self.running.zip(other.running).map(|(one, other)| RunningJobs {
+                count: one.count + other.count,
+                longest: one.longest.max(other.longest),
+            }),
             retrying: self.retrying + other.retrying,
             redelivered: self.redelivered + other.redelivered,
             pulls: self.pulls + other.pulls,
             finished: self.finished + other.finished,
             given_up: self.given_up + other.given_up,
-            ack_wait: self.ack_wait.max(other.ack_wait),
             retries_forever: self.retries_forever || other.retries_forever,
             ..Self::default()
         }

@@ -26,29 +26,9 @@ use crate::nats::system;
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(10);
 /// The start of a server's close reason for a slow consumer.
 const SLOW_REASON: &str = "Slow Consumer";
-/// The start of the reply subjects of client libraries.
-const INBOX: &str = "_INBOX";
 
-/// The connections by client address.
-pub type Clients = HashMap<IpAddr, Client>;
-
-/// The connections from one address.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Client {
-    /// The bytes that the servers buffer for them.
-    pub pending_bytes: i64,
-    /// Whether one subscribes to a single reply subject. A worker that fetches one job at a time does so only until it
-    /// has a job. Other requests share a wildcard subscription.
-    pub is_pulling: bool,
-}
-
-impl Client {
-    /// Adds further connections.
-    pub const fn add(&mut self, other: Self) {
-        self.pending_bytes = self.pending_bytes.saturating_add(other.pending_bytes);
-        self.is_pulling |= other.is_pulling;
-    }
-}
+/// The bytes that the servers buffer for the connections from each address.
+pub type PendingBytes = HashMap<IpAddr, i64>;
 
 /// Why a result lacks the share of some servers; `None` if it is complete.
 pub type Gap = Option<String>;
@@ -161,28 +141,20 @@ impl Account {
     }
 }
 
-/// An account's connections, by client address.
+/// The pending bytes of an account's connections.
 ///
 /// # Errors
 /// When a server does not answer.
-pub async fn clients(targets: &[Target], account: &Account) -> Result<Clients, Problem> {
+pub async fn pending_bytes(targets: &[Target], account: &Account) -> Result<PendingBytes, Problem> {
     let ask = targets.iter().map(|target| system::connections(target, &account.name));
-    let mut clients = Clients::new();
-    for (_, connections) in try_join_all(ask).await? {
-        for connection in connections {
-            if let Ok(address) = connection.ip.parse() {
-                let is_inbox = |sub: &SubDetail| {
-                    sub.subject.starts_with(INBOX) && subject::is_literal(sub.subject.as_bytes())
-                };
-                let is_pulling = connection.subscriptions_list_detail.iter().any(is_inbox);
-                clients
-                    .entry(address)
-                    .or_default()
-                    .add(Client { pending_bytes: connection.pending_bytes, is_pulling });
-            }
+    let mut all = PendingBytes::new();
+    for connection in try_join_all(ask).await?.into_iter().flat_map(|(_, connections)| connections) {
+        if let Ok(address) = connection.ip.parse() {
+            let bytes = all.entry(address).or_default();
+            *bytes = bytes.saturating_add(connection.pending_bytes);
         }
     }
-    Ok(clients)
+    Ok(all)
 }
 
 /// The answers of the servers that gave one.

@@ -7,12 +7,14 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use api::jetstream::consumer::ConsumerInfo;
+use api::jetstream::jobs::Jobs;
 use api::jetstream::request::StreamInfoDetails;
 use api::jetstream::stream::Retention;
 use crd::NatsCluster;
 use crd::conditions::Reason;
 use crd::jetstream::options::{AssetOptions, ClusterRef};
 use crd::nats_autoscaler::source::{ConsumerSource, ServiceSource, Source, WorkqueueSource};
+use futures::future::try_join_all;
 use k8s_openapi::jiff::Timestamp;
 use kube::{Api, Client};
 use parking_lot::Mutex;
@@ -21,7 +23,7 @@ use serde::Deserialize;
 use super::consumer_lists::Lists;
 use super::need::{Counts, Published, Reading, Sample};
 use super::queue::Queue;
-use super::queue_groups::{self, Account, Accounts, Clients, Gap};
+use super::queue_groups::{self, Account, Accounts, Gap, PendingBytes};
 use crate::connection::dependency::Dependency;
 use crate::connection::jetstream::Js;
 use crate::connection::outage::PlannedOutage;
@@ -49,6 +51,8 @@ const GLOBAL_ACCOUNT: &str = "$G";
 const SESSIONS_MAX: usize = 16;
 /// The most pages of subject counts, with 100,000 subjects each.
 const SUBJECT_PAGES_MAX: u64 = 20;
+/// The most consumers of a work queue whose workers are read.
+const WORKER_LISTS_MAX: usize = 32;
 
 /// The clients and shared connections that reading a source needs.
 pub struct Reader<'a> {
@@ -197,21 +201,57 @@ pub async fn planned_outage(
     PlannedOutage::of(&cluster, started)
 }
 
-/// An account's connections, by client address.
+/// The pending bytes of an account's connections.
 ///
 /// # Errors
 /// When the namespace may not see the account, or a server does not answer.
-pub async fn clients(
+pub async fn pending_bytes(
     reader: &Reader<'_>,
     namespace: &str,
     reference: &ClusterRef,
-) -> Result<Clients, Problem> {
+) -> Result<PendingBytes, Problem> {
     let options = AssetOptions { cluster_ref: Some(reference.clone()), ..AssetOptions::default() };
     // Resolving checks that the namespace may use the account.
     Resolver::new(reader.client, reader.settings, namespace).resolve(&options).await?;
     match Box::pin(system(reader, namespace, reference)).await? {
         Servers { gap: Some(gap), .. } => Err(Problem::transient(Reason::Unreachable, gap)),
-        Servers { targets, account, .. } => queue_groups::clients(&targets, &account).await,
+        Servers { targets, account, .. } => queue_groups::pending_bytes(&targets, &account).await,
+    }
+}
+
+/// The jobs of a source's consumers, with their workers. `None` stands for a consumer whose server does not report them.
+///
+/// # Errors
+/// If a consumer cannot be read.
+pub async fn jobs(reader: &Reader<'_>, source: &Source, link: &Link) -> Result<Vec<Option<Jobs>>, Problem> {
+    let Link::Account { connection, shared, .. } = link else { return Ok(Vec::new()) };
+    let js = jetstream(reader, connection, shared);
+    let (stream, names) = match (&source.consumer, &source.workqueue) {
+        (Some(own), _) => (&own.stream, vec![own.consumer.clone()]),
+        (_, Some(own)) => {
+            let is_queue = js
+                .stream(&own.stream)
+                .await?
+                .is_some_and(|info| info.config.retention == Retention::WorkQueue);
+            let served = if is_queue { served_consumers(&js, own).await? } else { Vec::new() };
+            let used = served.into_iter().filter(|info| info.num_ack_pending + info.num_waiting > 0);
+            (&own.stream, used.map(|info| info.name).collect())
+        }
+        (None, None) => return Ok(Vec::new()),
+    };
+    if names.len() > WORKER_LISTS_MAX {
+        return Ok(vec![None]);
+    }
+    let infos = try_join_all(names.iter().map(|name| js.consumer(stream, name))).await?;
+    Ok(infos.into_iter().flatten().map(|info| Some(*info.health?.jobs?)).collect())
+}
+
+fn jetstream<'a>(reader: &Reader<'a>, connection: &'a Connection, shared: &'a Shared) -> Js<'a> {
+    Js {
+        session: &shared.session,
+        prefix: &connection.prefix,
+        timeout: connection.request_timeout.min(REQUEST_TIMEOUT),
+        metrics: reader.metrics,
     }
 }
 
@@ -289,13 +329,7 @@ async fn ask(
             };
         }
         Link::Account { connection, shared, system, .. } => {
-            let session = &shared.session;
-            let js = Js {
-                session,
-                prefix: &connection.prefix,
-                timeout: connection.request_timeout.min(REQUEST_TIMEOUT),
-                metrics: reader.metrics,
-            };
+            let (session, js) = (&shared.session, jetstream(reader, connection, shared));
             if let Some(consumer) = &source.consumer {
                 let (stream, name) = (&consumer.stream, &consumer.consumer);
                 let reading = match shared.lists.find(&js, stream, name, interval).await {
@@ -354,23 +388,28 @@ async fn work_queue(js: &Js<'_>, source: &WorkqueueSource) -> Result<Sample, Pro
     if retention != Retention::WorkQueue {
         return Ok(Sample::Stream { messages, queue: Queue::default() });
     }
-    let consumers = match js.consumers(&source.stream, |_| true).await {
+    let served = served_consumers(js, source).await?;
+    // Replayed dead letters are jobs too, but only their consumer holds them.
+    let replayed = served.iter().filter_map(|info| Some(info.dead_letters.as_ref()?.replaying));
+    let messages = replayed.fold(messages, i64::saturating_add_unsigned);
+    let queue = served.iter().map(Queue::of).reduce(Queue::and).filter(|_| messages > 0);
+    Ok(Sample::Stream { messages, queue: queue.unwrap_or_default() })
+}
+
+/// The consumers of a work queue that read any of the source's subjects.
+async fn served_consumers(js: &Js<'_>, source: &WorkqueueSource) -> Result<Vec<ConsumerInfo>, Problem> {
+    let mut consumers = match js.consumers(&source.stream, |_| true).await {
         // The permission is optional.
         Err(problem) if problem.reason() == Reason::PermissionDenied => Vec::new(),
         consumers => consumers?,
     };
-    let is_served = |info: &&ConsumerInfo| {
+    consumers.retain(|info| {
         let own = info.config.as_ref().map_or(&[][..], |config| config.filters());
         let overlaps =
             |filter: &String| own.iter().any(|it| subject::overlaps(it.as_bytes(), filter.as_bytes()));
         own.is_empty() || source.filter.as_ref().is_none_or(overlaps)
-    };
-    let served = consumers.iter().filter(is_served);
-    // Replayed dead letters are jobs too, but only their consumer holds them.
-    let replayed = served.clone().filter_map(|info| Some(info.dead_letters.as_ref()?.replaying));
-    let messages = replayed.fold(messages, i64::saturating_add_unsigned);
-    let queue = served.map(Queue::of).reduce(Queue::and).filter(|_| messages > 0);
-    Ok(Sample::Stream { messages, queue: queue.unwrap_or_default() })
+    });
+    Ok(consumers)
 }
 
 /// Counts the messages of a stream, or those of some of its subjects.

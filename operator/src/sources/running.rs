@@ -1,8 +1,7 @@
-//! Estimates the jobs that workers are running, and how long they take. Pure.
+//! The jobs that workers are running, and how long they may take. Pure.
 //!
-//! A consumer counts its unacknowledged messages, but does not say who has them, or which only wait for a retry. One
-//! counts as running during its first attempt, and during a later one if a worker has stopped asking for messages
-//! or reports progress. Otherwise a later attempt may still be running until its ack wait ends.
+//! Myelin reports them. With any other server, a message counts as running during its first attempt, and during a later
+//! one if a worker has no open pull. It is then as old as the first poll whose jobs may not all have ended.
 
 use std::collections::VecDeque;
 
@@ -16,9 +15,6 @@ const HISTORY: SignedDuration = SignedDuration::from_mins(15);
 const POLLS_MAX: usize = 1024;
 /// A job that has outlasted all earlier ones is expected to take this many times its age.
 const UNKNOWN_LENGTH: f64 = 10.0;
-
-/// How long a progress report shows that a job is running.
-pub(super) const PROGRESS_AGE_MAX: SignedDuration = SignedDuration::from_mins(1);
 
 /// The work in progress at one poll.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -46,27 +42,22 @@ impl Running {
 /// A poll that found running jobs.
 #[derive(Clone, Copy, Debug)]
 struct Poll {
-    at: Timestamp,
+    /// `None` for the first poll, whose jobs may have any age.
+    at: Option<Timestamp>,
     /// The value of [`Tracker::ended`] before which they cannot all have ended.
     ended_min: f64,
     /// The consumer sequence of the last delivery.
     delivered: u64,
-    /// There was no earlier poll, as after a restart of the operator, so the jobs may have any age.
-    is_first: bool,
 }
 
 /// What the polls of one source have shown.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tracker {
-    /// The last poll.
-    last: Option<(Timestamp, Queue)>,
-    /// When a poll last found a progress report.
-    progress_at: Option<Timestamp>,
-    /// The poll before the latest redelivery that may be running.
-    retried_after: Option<Timestamp>,
+    /// The last poll, and the age of its oldest running job.
+    last: Option<(Timestamp, Queue, f64)>,
     /// The jobs that have ended since the first poll. Unlike the consumer's count, it survives a new leader.
     ended: f64,
-    /// The polls with a job that is still running, oldest first.
+    /// Without job states, the polls with a job that is still running, oldest first.
     open: VecDeque<Poll>,
     /// When the longest recent job ended, and the seconds for which it was seen.
     longest: Option<(Timestamp, f64)>,
@@ -75,77 +66,47 @@ pub(super) struct Tracker {
 impl Tracker {
     /// Records a poll of a target with this many `replicas`.
     pub(super) fn observe(&mut self, at: Timestamp, queue: &Queue, replicas: i32) -> Running {
-        let seconds = self.silent_retry(at, queue);
-        let known = self.known_jobs(at, queue, replicas);
-        Running { jobs: known.jobs.max((seconds > 0.0).into()), seconds: known.seconds.max(seconds), ..known }
-    }
-
-    /// The seconds for which a retry may go on at a worker that keeps pulling and reports no progress. Without
-    /// `max_deliver` only second attempts count, or one poison job would keep the workers forever.
-    fn silent_retry(&mut self, at: Timestamp, queue: &Queue) -> f64 {
-        let (before, earlier) = self.last.unwrap_or_else(|| (at, Queue::default()));
-        if queue.later_attempts() == 0.0 {
-            self.retried_after = None;
-        } else if queue.later_attempts() > earlier.later_attempts()
-            || !queue.retries_forever && queue.retried_since(&earlier) > 0.0
-        {
-            self.retried_after = Some(before);
-        }
-        self.retried_after.map_or(0.0, |after| queue.ack_wait - at.duration_since(after).as_secs_f64())
-    }
-
-    fn known_jobs(&mut self, at: Timestamp, queue: &Queue, replicas: i32) -> Running {
-        let last = self.last.replace((at, *queue));
-        let (before, earlier) = last.unwrap_or((at, *queue));
+        let (_, earlier, earlier_age) = self.last.unwrap_or((at, *queue, 0.0));
         let ended = (queue.finished + queue.given_up - earlier.finished - earlier.given_up).max(0.0);
         self.ended += ended;
-        if queue.has_progress_since(&earlier) {
-            self.progress_at = Some(at);
-        }
-        let is_reporting = self.progress_at.is_some_and(|when| at.duration_since(when) < PROGRESS_AGE_MAX);
         let (first_attempts, without_pull) = (queue.first_attempts(), queue.without_pull(replicas.into()));
-        let jobs = first_attempts.max(without_pull).max(queue.in_flight.min(is_reporting.into()));
+        let jobs = queue.running.map_or_else(|| first_attempts.max(without_pull), |own| own.count);
+        let age = queue.running.map_or_else(|| self.age_from_polls(at, queue, jobs), |own| own.longest);
+        self.last = Some((at, *queue, age));
 
         self.longest = self.longest.filter(|(when, _)| at.duration_since(*when) < HISTORY);
-        while let Some(poll) = self.open.front().copied() {
-            let is_unacknowledged = queue.ack_floor.is_some_and(|floor| floor < poll.delivered);
-            if jobs > 0.0 && (is_unacknowledged || self.ended < poll.ended_min) {
-                break;
-            }
-            self.open.pop_front();
-            let took = before.duration_since(poll.at).as_secs_f64();
-            if self.longest.is_none_or(|(_, longest)| took >= longest) {
-                self.longest = Some((at, took));
-            }
+        let mut longest = self.longest.map_or(0.0, |(_, longest)| longest);
+        if age <= earlier_age && earlier_age.is_finite() && earlier_age >= longest {
+            (self.longest, longest) = (Some((at, earlier_age)), earlier_age);
         }
-        if jobs == 0.0 {
-            return Running::default();
+        let seconds = if age > longest { age * UNKNOWN_LENGTH } else { longest };
+        let running =
+            Running { jobs: jobs as i32, workers: without_pull.max(first_attempts - ended) as i32, seconds };
+        if jobs > 0.0 { running } else { Running::default() }
+    }
+
+    /// Infinite for jobs from before the first poll, as after a restart of the operator.
+    fn age_from_polls(&mut self, at: Timestamp, queue: &Queue, jobs: f64) -> f64 {
+        let ended = self.ended;
+        let has_ended = |poll: &mut Poll| {
+            jobs == 0.0
+                || ended >= poll.ended_min && queue.ack_floor.is_none_or(|floor| floor >= poll.delivered)
+        };
+        while self.open.pop_front_if(has_ended).is_some() {}
+        if jobs > 0.0 && self.open.len() < POLLS_MAX {
+            let at = self.last.is_some().then_some(at);
+            self.open.push_back(Poll { at, ended_min: ended + jobs, delivered: queue.delivered });
         }
-        if self.open.len() < POLLS_MAX {
-            self.open.push_back(Poll {
-                at,
-                ended_min: self.ended + jobs,
-                delivered: queue.delivered,
-                is_first: last.is_none(),
-            });
-        }
-        let age = self.open.front().map_or(0.0, |poll| at.duration_since(poll.at).as_secs_f64());
-        let longest = self.longest.map_or(0.0, |(_, longest)| longest);
-        Running {
-            jobs: jobs as i32,
-            workers: without_pull.max(first_attempts - ended) as i32,
-            seconds: match self.open.front() {
-                Some(poll) if poll.is_first => f64::INFINITY,
-                _ if age > longest => age * UNKNOWN_LENGTH,
-                _ => longest,
-            },
-        }
+        self.open
+            .front()
+            .map_or(0.0, |poll| poll.at.map_or(f64::INFINITY, |own| at.duration_since(own).as_secs_f64()))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sources::queue::RunningJobs;
 
     /// Polls a target of six replicas every five seconds.
     fn observe(polls: impl IntoIterator<Item = Queue>) -> Vec<Running> {
@@ -176,34 +137,19 @@ mod tests {
     }
 
     #[test]
-    fn a_progress_report_shows_a_retry_on_a_worker_that_keeps_asking() {
-        let poll = |delivered, time| Queue {
-            retrying: 1.0,
-            delivered,
-            active_at: Some(api::Time::from_unix_nanos(time)),
-            ..queue(1.0, 6.0, 0.0)
-        };
-        let seen = observe([poll(2, 1)].into_iter().chain([poll(2, 2); 13]));
-        assert_eq!([0, 1, 12, 13].map(|poll| seen[poll].jobs), [0, 1, 1, 0]);
-        assert_eq!(observe([poll(2, 1), poll(3, 2)])[1].jobs, 0, "another attempt is no report");
-    }
-
-    #[test]
-    fn a_retry_may_run_for_its_ack_wait_but_endless_ones_count_once() {
-        let seconds = |retries_forever| {
-            let attempt = |delivered| Queue {
-                retrying: 1.0,
-                delivered,
-                ack_wait: 15.0,
-                retries_forever,
-                ..queue(1.0, 6.0, 0.0)
-            };
-            let polls =
-                [Queue::default()].into_iter().chain([2, 2, 2, 3].map(attempt)).chain([Queue::default()]);
-            Vec::from_iter(observe(polls).iter().map(|running| running.seconds * f64::from(running.jobs)))
-        };
-        assert_eq!(seconds(false), [0.0, 10.0, 5.0, 0.0, 10.0, 0.0]);
-        assert_eq!(seconds(true), [0.0, 10.0, 5.0, 0.0, 0.0, 0.0]);
+    fn reported_job_states_leave_nothing_to_guess() {
+        let reported =
+            |count, longest| Queue { running: Some(RunningJobs { count, longest }), ..queue(9.0, 6.0, 0.0) };
+        assert_eq!(observe([reported(0.0, 0.0)]), [Running::default()], "all wait for a retry");
+        let seen = observe([
+            reported(1.0, 0.5),
+            reported(1.0, 5.5),
+            reported(2.0, 1.0),
+            reported(1.0, f64::INFINITY),
+        ]);
+        assert_eq!(Vec::from_iter(seen.iter().map(|own| own.seconds)), [5.0, 55.0, 5.5, f64::INFINITY]);
+        let retry = Queue { retrying: 9.0, ..reported(1.0, 40.0) };
+        assert_eq!(observe([retry])[0].jobs, 1, "a retry runs on a worker that keeps asking");
     }
 
     #[test]
@@ -224,7 +170,7 @@ mod tests {
     #[test]
     fn a_job_from_before_the_first_poll_is_long_until_it_ends() {
         let seen = observe([0.0, 0.0, 1.0].map(|finished| queue(1.0, 5.0, finished)));
-        assert_eq!([0, 1, 2].map(|poll| seen[poll].seconds), [f64::INFINITY, f64::INFINITY, 5.0]);
+        assert_eq!([0, 1, 2].map(|poll| seen[poll].seconds), [f64::INFINITY, f64::INFINITY, 0.0]);
     }
 
     #[test]

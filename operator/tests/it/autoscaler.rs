@@ -195,10 +195,14 @@ pub(super) struct Plain {
 impl Plain {
     /// A client whose connection comes from an address of its own.
     pub(super) async fn connect_from(local: &str, address: &str) -> Self {
+        Self::connect_named("", local, address).await
+    }
+
+    pub(super) async fn connect_named(name: &str, local: &str, address: &str) -> Self {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.bind(format!("{local}:0").parse().unwrap()).unwrap();
         let stream = socket.connect(address.parse().unwrap()).await.unwrap();
-        Self::log_in(stream, "app", "x").await
+        Self::log_in(stream, "app", "x", name).await
     }
 
     pub(super) async fn connect(address: &str) -> Self {
@@ -206,13 +210,14 @@ impl Plain {
     }
 
     pub(super) async fn connect_as(address: &str, user: &str, password: &str) -> Self {
-        Self::log_in(TcpStream::connect(address).await.unwrap(), user, password).await
+        Self::log_in(TcpStream::connect(address).await.unwrap(), user, password, "").await
     }
 
-    async fn log_in(stream: TcpStream, user: &str, password: &str) -> Self {
+    async fn log_in(stream: TcpStream, user: &str, password: &str, name: &str) -> Self {
         let mut client = Self { stream: BufReader::new(stream) };
         client.line().await;
-        let login = json!({ "user": user, "pass": password, "verbose": false, "pedantic": false });
+        let login =
+            json!({ "user": user, "pass": password, "name": name, "verbose": false, "pedantic": false });
         client.write(&format!("CONNECT {login}\r\n")).await;
         client.settle().await;
         client

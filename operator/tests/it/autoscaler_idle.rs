@@ -1,5 +1,6 @@
 //! The pods that a scale-down removes first, and those that it leaves alone.
 
+use crd::conditions;
 use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
 use k8s_openapi::api::events::v1::Event;
 use kube::ResourceExt;
@@ -19,7 +20,7 @@ use crate::support::world::World;
 /// Messages of a flood and their length: more than all that a kernel keeps, and less than servers keep for a connection.
 const FLOOD: (usize, usize) = (40, 1_000_000);
 
-/// A pod of the target with this address and an earlier deletion cost.
+/// A pod of the target with this address and an earlier deletion cost. Every job outlasts its grace period.
 async fn make_a_pod(world: &World, name: &str, ip: &str, cost: Option<&str>) {
     let account = json!({ "apiVersion": "v1", "kind": "ServiceAccount", "metadata": { "name": "workers" } });
     world
@@ -33,6 +34,7 @@ async fn make_a_pod(world: &World, name: &str, ip: &str, cost: Option<&str>) {
         "metadata": { "name": name, "labels": { "app": "workers" }, "annotations": annotations },
         "spec": {
             "serviceAccountName": "workers", "automountServiceAccountToken": false,
+            "terminationGracePeriodSeconds": 0,
             "securityContext": { "runAsNonRoot": true, "seccompProfile": { "type": "RuntimeDefault" } },
             "containers": [{ "name": "w", "image": BROKEN, "securityContext": {
                 "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] },
@@ -192,27 +194,29 @@ async fn running_jobs_keep_their_workers_until_they_are_acknowledged() {
 }
 
 #[tokio::test]
-async fn during_a_long_job_pods_go_only_once_the_one_that_has_it_is_known() {
-    let world = world().await;
+async fn behind_a_mesh_idle_pods_go_once_the_connections_are_named_after_their_pods() {
+    let world = world_with_work_queue().await;
     let server = address(&world).await;
-    make_stream_and_consumer(&world).await;
     publish(&world, 1).await;
-    let mut workers = Vec::new();
     for (name, ip) in [("busy", "127.78.1.1"), ("idle", "127.78.1.2"), ("spare", "127.78.1.3")] {
         make_a_pod(&world, name, ip, None).await;
-        let mut worker = Plain::connect_from(ip, &server).await;
-        worker.write("SUB _INBOX.pull 2\r\n").await;
-        worker.settle().await;
-        workers.push(worker);
+        let ready = json!({ "status": { "conditions": [{ "type": "Ready", "status": "True" }] } });
+        world.api::<Pod>().patch_status(name, &PatchParams::default(), &Patch::Merge(&ready)).await.unwrap();
     }
-    take_job(&mut workers[0]).await;
+    let mut proxied = Plain::connect_from("127.0.0.6", &server).await;
+    let reply = take_job(&mut proxied).await;
     deploy(&world, 3).await;
-    // The job is older than the first poll, so it counts as long.
     apply(&world, "scaler", quick(consumer(), json!({}))).await.unwrap();
-    until_condition(&world, "scaler", "ScalingActive", "True", "JobsRunning").await;
-    assert_eq!(replicas(&world).await, 3, "all three ask for jobs");
+    let held = until_condition(&world, "scaler", "ScalingActive", "True", "JobsRunning").await;
+    let message =
+        &conditions::find(&held.status.as_ref().unwrap().conditions, "ScalingActive").unwrap().message;
+    assert!(message.contains("\"127.0.0.6\" matches no pod"), "{message}");
+    assert_eq!(replicas(&world).await, 3);
 
-    workers[0].write("UNSUB 1\r\nUNSUB 2\r\n").await;
+    publish(&world, 1).await;
+    let mut named = Plain::connect_named("shop/busy", "127.0.0.6", &server).await;
+    take_job(&mut named).await;
+    proxied.write(&format!("PUB {reply} 0\r\n\r\n")).await;
     until_replicas(&world, 1).await;
     assert!(cost(&world, "busy").await > cost(&world, "idle").await.max(cost(&world, "spare").await));
 }

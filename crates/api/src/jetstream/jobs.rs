@@ -22,6 +22,8 @@ pub struct Jobs {
     pub given_up: u64,
     /// They are running or retrying, but the leader cannot tell which.
     pub unknown: u64,
+    /// The longest time since the delivery of a running job.
+    pub longest_run: Nanos,
     /// Attempts that have ended with a NAK under the current leader.
     pub naked: u64,
     /// Attempts whose ack wait has ended under the current leader.

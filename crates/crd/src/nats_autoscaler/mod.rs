@@ -317,7 +317,7 @@ pub struct Fallback {
     #[serde(default = "default_failures")]
     #[schemars(range(min = 1, max = 1_000))]
     pub after_failures: i32,
-    /// Minimum number of replicas during the fallback. minReplicas applies in any case.
+    /// Minimum number of replicas during the fallback. Without it, the current number is kept. minReplicas applies in any case.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 10_000))]
     pub replicas: Option<i32>,

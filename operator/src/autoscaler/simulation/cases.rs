@@ -156,6 +156,35 @@ fn a_second_attempt_keeps_a_worker_that_prefetches_and_reports_no_progress() {
     }
 }
 
+#[test]
+fn a_retry_in_an_hour_keeps_one_worker() {
+    let mut scenario = Scenario {
+        batches: vec![(0.0, 1, poison(0.1)), (1.0, 100, good(2.0))],
+        ..Scenario::new(start_within())
+    };
+    scenario.workers.nak_delay = HOUR;
+    for run in runs(&scenario) {
+        assert!(run.peak() > 3 && run.replicas_at(120.0) == 1, "{} {}", run.peak(), run.replicas_at(120.0));
+    }
+}
+
+#[test]
+fn one_long_job_keeps_no_idle_worker_of_any_client() {
+    for client in [Client::Fetch, Client::Prefetch(1)] {
+        let mut scenario = Scenario {
+            batches: vec![(0.0, 1, good(45.0)), (0.0, 100, good(2.0))],
+            rate: Box::new(|_| 0.7),
+            work: Box::new(|_, _, _| good(2.0)),
+            ..Scenario::new(start_within())
+        };
+        scenario.workers.client = client;
+        for run in runs(&scenario) {
+            let cost = run.totals.paid / run.totals.work;
+            assert!(run.totals.killed == 0 && cost < 1.7, "{client:?}: {cost}");
+        }
+    }
+}
+
 /// A hundred jobs that fail forever, and from the second minute three good ones a second.
 fn after_poison(attempt_seconds: f64) -> Scenario {
     Scenario {

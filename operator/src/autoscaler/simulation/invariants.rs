@@ -2,6 +2,7 @@
 
 use super::scenario::{Client, DEADLINE, Fault};
 use super::world::{Job, World};
+use crate::autoscaler::decide::{Cause, Decision};
 use crate::autoscaler::plan::Plan;
 
 /// The seconds for which jobs may be late without a scale-up or a shrinking backlog.
@@ -26,12 +27,14 @@ impl Invariants {
         world: &World<'_>,
         plan: &Plan,
         before: i32,
-        removed: &[Job],
+        (decision, removed): (Decision, &[Job]),
     ) -> Result<(), &'static str> {
         let is_partial =
             world.has(if world.scenario.is_core() { Fault::ServerDown } else { Fault::LeaderChange });
         if self.harms_a_job(world, removed) {
             Err("a scale-down stopped a worker whose job the servers knew")
+        } else if Self::spares_an_idle_worker(world, decision) {
+            Err("running jobs kept a worker that has none")
         } else if is_partial && world.replicas() < before {
             Err("a partial reading scaled down")
         } else if self.leaves_jobs_late(world, plan, before) {
@@ -51,14 +54,34 @@ impl Invariants {
         if world.unacknowledged().any(|job| job.deliveries > 1) {
             self.retrying_at = world.now;
         }
-        // The connections show which of these workers have a job, and these kinds remove pods in a known order.
-        let is_pod_known = workers.client == Client::Fetch
+        // The servers show which of these workers have a job, and these kinds remove pods in a known order.
+        let is_pod_known = scenario.reports_jobs
+            && workers.client == Client::Fetch
             && workers.slots == 1
             && matches!(scenario.kind(), "Deployment" | "ReplicaSet" | "StatefulSet");
-        // Otherwise the ack floor shows that some pod has a job that has outlasted the grace period.
-        let is_known_to_be_long =
-            |job: &Job| world.now - job.started.unwrap().max(self.retrying_at) > workers.grace;
+        // Without job states, only the ack floor shows that some pod has a job that has outlasted the grace period.
+        let is_known_to_be_long = |job: &Job| {
+            let since = if scenario.reports_jobs {
+                job.delivered_at
+            } else {
+                job.started.unwrap().max(self.retrying_at)
+            };
+            world.now - since > workers.grace
+        };
         removed.iter().any(|job| is_pod_known || is_known_to_be_long(job))
+    }
+
+    /// Whether a scale-down is held back although every job's pod is known, and a Deployment has a pod without one.
+    fn spares_an_idle_worker(world: &World<'_>, decision: Decision) -> bool {
+        let pods = Vec::from_iter(world.pods.values().filter(|pod| !pod.is_terminating));
+        let held = || world.pods.values().flat_map(|pod| pod.running.iter().chain(&pod.buffer));
+        let is_known = world.scenario.reports_jobs
+            && world.scenario.kind() == "Deployment"
+            && held().all(|job| job.sequence > world.broker.delivered_before_term)
+            && world.broker.delayed.values().all(|job| !job.is_abandoned);
+        // The replicas never fall below the jobs that have lasted a whole poll, wherever those are.
+        let is_room = pods.len() > held().count() && pods.iter().all(|pod| pod.connection.is_some());
+        decision.reason == Cause::JobsRunning && is_known && is_room
     }
 
     fn leaves_jobs_late(&mut self, world: &World<'_>, plan: &Plan, before: i32) -> bool {

@@ -39,7 +39,7 @@ impl Run {
             }
             let removed = world.scale(decision.desired);
             invariants
-                .check(&world, operator.plan(), before, &removed)
+                .check(&world, operator.plan(), before, (decision, &removed))
                 .map_err(|broken| format!("seed {seed}: {broken}: {} {decision:?}", world.describe()))?;
             polls.push((world.now, decision));
             world.advance(operator.plan().interval(decision.desired).as_secs_f64());

@@ -1,7 +1,6 @@
 //! Connects the production code to the world, where `reconcile` connects it to the network.
 
 use crd::NatsAutoscaler;
-use futures::FutureExt;
 use kube::api::{ApiResource, GroupVersionKind};
 
 use super::scenario::Scenario;
@@ -50,12 +49,10 @@ impl Operator {
                 ApiResource::from_gvk(&GroupVersionKind::gvk(reference.group(), "v1", &reference.kind));
             let target =
                 Target { resource, wanted: current, present: current, selector: None, version: None };
-            let survey = Survey::of(object, &target, world.list_pods(), async { world.clients() })
-                .now_or_never()
-                .unwrap();
+            let survey = Survey::of(object, &target, world.list_pods(), world.list_jobs());
             decision = survey.restrict(decision, &target, running, self.plan.limits(now));
             if decision.desired < current {
-                survey.changed_costs(running).iter().for_each(|(pod, cost)| world.set_cost(pod, *cost));
+                survey.changed_costs().iter().for_each(|(pod, cost)| world.set_cost(pod, *cost));
             }
         }
         let scaled = decision.desired != current;

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use api::duration::Nanos;
 use api::jetstream::consumer::{AckPolicy, ConsumerInfo};
-use crd::conditions::Reason;
+use api::jetstream::jobs::{Jobs, Worker};
 use crd::nats_autoscaler::source::Source;
 use k8s_openapi::api::core::v1::{self as core, PodCondition, PodIP};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ManagedFieldsEntry, Time};
@@ -14,10 +14,8 @@ use kube::ResourceExt;
 use super::scenario::{Client, Fault};
 use super::world::{Job, Pod, World};
 use crate::autoscaler::idle::COST;
-use crate::connection::problem::Problem;
 use crate::sources::need::{Reading, Sample};
 use crate::sources::queue::Queue;
-use crate::sources::queue_groups::{self, Clients};
 
 pub(super) const MESSAGE_BYTES: usize = 1000;
 /// Seconds between the progress reports of a job.
@@ -52,12 +50,11 @@ impl World<'_> {
     fn consumer_info(&self) -> ConsumerInfo {
         let (broker, workers) = (&self.broker, &self.scenario.workers);
         let retrying = self.unacknowledged().filter(|job| job.deliveries > 1).count() as u64;
-        let pulls_max = if workers.client == Client::Fetch { workers.slots } else { 1 };
         let mut info = ConsumerInfo {
             num_pending: broker.waiting.len() as u64,
             num_ack_pending: broker.in_flight as i64,
             num_redelivered: (retrying + broker.exhausted) as i64,
-            num_waiting: self.pods.values().map(|pod| self.room(pod).min(pulls_max) as i64).sum(),
+            num_waiting: self.pods.values().map(|pod| self.pulls(pod) as i64).sum(),
             ..ConsumerInfo::default()
         };
         let reporting = self.pods.values().filter(|_| workers.report_progress).flat_map(|pod| &pod.running);
@@ -79,6 +76,7 @@ impl World<'_> {
         health.oldest_waiting = Some(Nanos((age * 1e9) as i64));
         (health.retrying, health.finished, health.exhausted.count) =
             (retrying, broker.finished, broker.exhausted);
+        health.jobs = self.jobs().map(Box::new);
         info
     }
 
@@ -108,19 +106,39 @@ impl World<'_> {
         }
     }
 
-    pub(super) fn clients(&self) -> Result<Option<Clients>, Problem> {
-        if self.has(Fault::ServerDown) {
-            return Err(Problem::transient(Reason::Unreachable, "a server is down"));
-        }
-        let client = |(id, pod): (&usize, &Pod)| {
-            let is_pulling = match self.scenario.workers.client {
-                Client::Fetch => self.room(pod) > 0,
-                Client::Prefetch(_) => !pod.is_terminating,
-                Client::Buffering | Client::Blocking(_) => false,
+    fn pulls(&self, pod: &Pod) -> usize {
+        let workers = &self.scenario.workers;
+        self.room(pod).min(if workers.client == Client::Fetch { workers.slots } else { 1 })
+    }
+
+    /// `None` from a server that does not report them. The jobs of a crashed worker run until their ack wait ends.
+    fn jobs(&self) -> Option<Jobs> {
+        let mut jobs = Some(Jobs::default()).filter(|_| self.scenario.reports_jobs)?;
+        let crashed = self.broker.delayed.values().filter(|job| job.is_abandoned);
+        let crashed = (address(usize::MAX), 0, Vec::from_iter(crashed));
+        let pods = self.pods.iter().map(|(id, pod)| {
+            (address(*id), self.pulls(pod), Vec::from_iter(pod.running.iter().chain(&pod.buffer)))
+        });
+        for (address, pulls, held) in pods.chain([crashed]) {
+            let known =
+                Vec::from_iter(held.iter().filter(|job| job.sequence > self.broker.delivered_before_term));
+            let longest = known.iter().map(|job| Nanos(((self.now - job.delivered_at) * 1e9) as i64));
+            jobs.longest_run = longest.fold(jobs.longest_run, Nanos::max);
+            jobs.unknown += (held.len() - known.len()) as u64;
+            jobs.running.count += known.len() as u64;
+            let worker = Worker {
+                address: address.to_string(),
+                running: known.len() as u64,
+                pulls: pulls as u64,
+                ..Worker::default()
             };
-            (address(*id), queue_groups::Client { pending_bytes: self.pending_bytes(pod), is_pulling })
-        };
-        Ok(Some(self.pods.iter().filter(|(_, pod)| pod.connection.is_some()).map(client).collect()))
+            jobs.workers.extend((worker.running + worker.pulls > 0).then_some(worker));
+        }
+        Some(jobs)
+    }
+
+    pub(super) fn list_jobs(&self) -> Result<Vec<Jobs>, String> {
+        if self.scenario.is_core() { Ok(Vec::new()) } else { Ok(vec![self.jobs().ok_or("not reported")?]) }
     }
 
     pub(super) fn list_pods(&self) -> Vec<core::Pod> {

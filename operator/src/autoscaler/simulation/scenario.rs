@@ -68,6 +68,8 @@ pub(super) struct Scenario {
     pub(super) max_ack_pending: Option<usize>,
     /// False if the workers' dependency is the limit, or if the target is too high for the load.
     pub(super) must_keep_up: bool,
+    /// The servers report the states and workers of jobs.
+    pub(super) reports_jobs: bool,
 }
 
 /// On SIGTERM, a worker takes no more jobs and finishes those that it holds.
@@ -106,6 +108,7 @@ impl Scenario {
             max_deliver: None,
             max_ack_pending: None,
             must_keep_up: true,
+            reports_jobs: true,
         }
     }
 

@@ -17,6 +17,9 @@ pub(super) struct Job {
     pub(super) deliveries: u32,
     /// The consumer sequence of its latest delivery.
     pub(super) sequence: u64,
+    pub(super) delivered_at: f64,
+    /// The worker of its latest delivery has crashed.
+    pub(super) is_abandoned: bool,
 }
 
 impl Job {
@@ -78,6 +81,8 @@ pub(super) struct Broker {
     pub(super) due: VecDeque<Job>,
     pub(super) in_flight: usize,
     pub(super) delivered: u64,
+    /// The deliveries of earlier leaders.
+    pub(super) delivered_before_term: u64,
     pub(super) active_at: f64,
     pub(super) finished: u64,
     pub(super) exhausted: u64,
@@ -243,7 +248,9 @@ impl<'a> World<'a> {
             self.pods.iter().filter_map(|(id, pod)| pod.connection.map(|_| *id)).collect();
         match fault {
             Fault::ServerDown => connected.into_iter().step_by(SERVERS).for_each(|id| self.connect(id)),
-            Fault::LeaderChange => self.broker.finished = 0,
+            Fault::LeaderChange => {
+                (self.broker.finished, self.broker.delivered_before_term) = (0, self.broker.delivered)
+            }
             Fault::OperatorRestart => self.operator_restarts += 1,
             Fault::WorkerCrash if connected.is_empty() => {}
             Fault::WorkerCrash => {
@@ -263,7 +270,10 @@ impl<'a> World<'a> {
         let pod = self.pods.remove(&id).unwrap();
         self.broker.asking.retain(|other| *other != id);
         self.running -= pod.running.len();
-        pod.running.iter().chain(&pod.buffer).for_each(|job| self.retry(*job, self.scenario.ack_wait));
+        pod.running
+            .iter()
+            .chain(&pod.buffer)
+            .for_each(|job| self.retry(Job { is_abandoned: true, ..*job }, self.scenario.ack_wait));
         if !pod.is_terminating {
             self.pods.insert(id, Pod { ordinal: pod.ordinal, cost: pod.cost, ..Pod::default() });
             self.after(self.scenario.workers.start, Event::Connect(id));
@@ -292,7 +302,14 @@ impl<'a> World<'a> {
             (broker.delivered, broker.active_at) = (broker.delivered + 1, self.now);
             let pod = self.pods.get_mut(&id).unwrap();
             pod.received += 1;
-            pod.buffer.push_back(Job { deliveries: job.deliveries + 1, sequence: broker.delivered, ..job });
+            let (deliveries, sequence) = (job.deliveries + 1, broker.delivered);
+            pod.buffer.push_back(Job {
+                deliveries,
+                sequence,
+                delivered_at: self.now,
+                is_abandoned: false,
+                ..job
+            });
             if self.scenario.workers.client == Client::Blocking(pod.buffer.len() - 1) {
                 broker.in_flight -= std::mem::take(&mut pod.buffer).len();
                 broker.slow.push((pod.connection.unwrap(), self.now));

@@ -1,17 +1,19 @@
 //! The part of a consumer's health that only its leader knows: ages, the states of its jobs, and its workers.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use api::duration::Nanos;
 use api::jetstream::consumer::ConsumerInfo;
 use api::jetstream::health::ConsumerHealth;
 use api::jetstream::jobs::{JobState, Jobs};
+use store::Timestamp;
 
 use super::Leader;
 use super::ages::OldestMessage;
 use super::fairness::Fairness;
 use crate::consumer::context::{Context, Loss};
-use crate::consumer::state::progress::{Holder, State};
+use crate::consumer::state::progress::{Holder, Pending, State};
 use crate::problems::{Outcomes, RecentOutcomes, Sample, Samples, Waits};
 
 /// The pending messages that one report examines. It counts the others as unknown.
@@ -32,6 +34,8 @@ pub(super) struct Statistics {
     oldest_in_state: Option<Box<[OldestMessage; 2]>>,
     oldest_parked: OldestMessage,
     pub(super) oldest_waiting: OldestMessage,
+    /// The delivery count and time of the attempts that have reported progress, which restarts their ack wait.
+    pub(super) delivered_at: BTreeMap<u64, (u32, Timestamp)>,
     samples: Samples,
     recent: RecentOutcomes,
 }
@@ -94,9 +98,26 @@ impl Leader {
 }
 
 impl Statistics {
+    /// Must precede a progress report for this message.
+    pub(super) fn note_progress(&mut self, state: &State, sequence: u64) {
+        let Some(pending) = state.pending.get(&sequence) else { return };
+        if self.delivered_at.len() > 2 * state.pending.len() {
+            self.delivered_at.retain(|sequence, _| state.pending.contains_key(sequence));
+        }
+        self.delivered_at.insert(sequence, (pending.count, self.delivery_time(sequence, pending)));
+    }
+
+    fn delivery_time(&self, sequence: u64, pending: &Pending) -> Timestamp {
+        self.delivered_at
+            .get(&sequence)
+            .filter(|(count, _)| *count == pending.count)
+            .map_or(pending.at, |(_, at)| *at)
+    }
+
     /// All but the waiting jobs. `first_age` is that of the first pending message.
     fn jobs(&mut self, ctx: &mut Context<'_>, state: &State, first_age: Option<Nanos>) -> Jobs {
         let (mut counts, mut firsts, mut given_up) = ([0; 2], [None; 2], 0);
+        let (now, mut first_start) = (ctx.now(), ctx.now());
         for (sequence, pending) in state.pending.iter().take(EXAMINED_MAX) {
             if state.is_given_up(*sequence) {
                 given_up += 1;
@@ -104,6 +125,9 @@ impl Statistics {
                 let at = usize::from(pending.holder == Holder::RETRY);
                 counts[at] += 1;
                 firsts[at].get_or_insert(*sequence);
+                if pending.holder != Holder::RETRY {
+                    first_start = first_start.min(self.delivery_time(*sequence, pending));
+                }
             }
         }
         let [running, retrying] = [0, 1].map(|at| JobState {
@@ -115,12 +139,13 @@ impl Statistics {
             },
         });
         let failed = self.naked + self.timed_out;
-        let recent = self.recent.observe(ctx.now(), Outcomes { attempts: failed + self.finished, failed });
+        let recent = self.recent.observe(now, Outcomes { attempts: failed + self.finished, failed });
         Jobs {
             running,
             retrying,
             given_up,
             unknown: state.pending.len() as u64 - running.count - retrying.count - given_up,
+            longest_run: now.saturating_since(first_start).into(),
             naked: self.naked,
             timed_out: self.timed_out,
             recent_attempts: recent.attempts,
