@@ -71,6 +71,8 @@ async function findBlocker(get, consumer, waitingSeq) {
   if (!waiting) return {};
   const rule = consumer.config.ordering_key ?? 'subject';
   const { key, filters } = keyOf(rule, waiting);
+  // A header's messages keep their order only within a fairness key, so the one in flight can be anywhere.
+  if (consumer.config.fairness_key && rule.startsWith('header:')) return { key };
   /** @param {Stored} message */
   const hasKey = (message) =>
     keyOf(rule, message).key === key && filtersOf(consumer).some((own) => matches(own, message.subject));
@@ -103,7 +105,9 @@ async function findLast(get, range, isWanted) {
 export async function oldestUnfinished(get, consumer) {
   if (consumer.num_ack_pending + consumer.num_pending === 0) return undefined;
   // Before its first delivery, a consumer that starts late in the stream has a floor of 0.
-  const floor = consumer.num_ack_pending > 0 ? consumer.ack_floor : consumer.delivered;
+  // Held-back messages, and those that wait for their turn, lie below `delivered`.
+  const isReadAhead = consumer.config.fairness_key || consumer.subjects_ack_pending?.held_back;
+  const floor = consumer.num_ack_pending > 0 || isReadAhead ? consumer.ack_floor : consumer.delivered;
   const range = { first: floor.stream_seq + 1, last: Number.MAX_SAFE_INTEGER };
   const pages = await Promise.all(filtersOf(consumer).map((filter) => readForward(get, { ...range, filter }, 1)));
   return pages.flatMap(({ messages }) => messages).toSorted((a, b) => a.seq - b.seq)[0];

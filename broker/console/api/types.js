@@ -72,8 +72,24 @@
  * @property {number} [deadline]
  * @property {string} [dead_letter_subject]
  * @property {string} [ordering_key]
+ * @property {string} [fairness_key]
  * @property {number} [max_ack_pending_per_subject]
  * @property {Record<string, string>} [metadata]
+ */
+
+/**
+ * @typedef {{count: number, oldest?: number | null}} JobState
+ * @typedef {{id: string, name?: string, address?: string, running: number, pulls: number}} Worker
+ *
+ * @typedef {object} Jobs A leader of an earlier release does not report them.
+ * @property {JobState} waiting
+ * @property {JobState} running
+ * @property {JobState} retrying
+ * @property {number} unknown
+ * @property {number} recent_attempts
+ * @property {number} recent_failures
+ * @property {Worker[]} [workers]
+ * @property {{key: string, waiting: number, running: number, retrying: number}[]} [keys]
  */
 
 /**
@@ -92,7 +108,7 @@
  * @property {number} num_ack_pending
  * @property {number} num_redelivered
  * @property {number} num_waiting
- * @property {Health & {terminated?: {count: number, last?: string}}} [health]
+ * @property {Health & {terminated?: {count: number, last?: string}, jobs?: Jobs}} [health]
  * @property {string} [mqtt_client] The console adds this: see `mqtt.js`.
  * @property {boolean} [push_bound]
  * @property {boolean} [paused]

@@ -1,4 +1,4 @@
-// One consumer: how far it is, and which message holds it up.
+// One consumer: how far it is, who works on it, and which message holds it up.
 
 /** @import { Stored } from '../api/messages.js' */
 /** @import { BlockedKey } from '../api/ordering.js' */
@@ -20,6 +20,7 @@ import { h } from '../ui/dom.js';
 import { href } from '../ui/location.js';
 import { table } from '../ui/table.js';
 import { card, facts, link, mono, muted, notice, notices, padded, stats } from '../ui/widgets.js';
+import { fairnessCard, jobFigures, workerCard } from './jobs.js';
 import { configCard, consumerTitle, owner } from './parts.js';
 
 /** @typedef {{info: Consumer, keys: BlockedKey[], oldest?: Stored, deadStream?: string, parent?: Stream, unread?: string}} Data */
@@ -63,40 +64,48 @@ export const consumer = {
 
   render(data, context) {
     const { info, parent, keys, unread } = data;
-    const held = info.subjects_ack_pending;
+    const jobs = info.health?.jobs;
+    const cards = jobs ? [fairnessCard(info, jobs), workerCard(info, jobs)] : [];
     return [
       notices(
         problemsOf(info).filter(({ kind }) => kind !== 'DeadLetters'),
         (problem) => limitRemedy(context, problem, parent, info),
       ),
       unread && notice('warn', `Cannot look up this consumer's messages. ${unread}`),
-      stats([
-        [
-          'Backlog',
-          count(info.num_pending),
-          held ? `${count(held.held_back)} held back by their key` : 'Not delivered yet',
-        ],
-        [
-          'Unacknowledged',
-          count(info.num_ack_pending),
-          (info.config.max_ack_pending ?? 0) > 0 && `Limit ${count(info.config.max_ack_pending ?? 0)}`,
-        ],
-        [
-          'Redelivered',
-          count(info.num_redelivered),
-          (info.config.max_deliver ?? 0) > 0 && `Gives up after ${info.config.max_deliver} deliveries`,
-        ],
-        info.config.deliver_subject
-          ? ['Subscriber', info.push_bound ? 'Present' : 'None', 'Push consumer']
-          : ['Waiting pulls', count(info.num_waiting), `Last delivery ${ago(info.delivered.last_active)}`],
-      ]),
+      jobs ? jobFigures(info, jobs) : counters(info),
       keys.length > 0 && keyCard(data, context),
+      cards.some(Boolean) && h('div.columns', {}, cards),
       info.config.dead_letter_subject && deadLetters(data),
       charts(info, context),
       h('div.columns', {}, progress(data), configCard(info.config)),
     ];
   },
 };
+
+/** The figures of a leader that does not report the states of jobs. @param {Consumer} info */
+function counters(info) {
+  const held = info.subjects_ack_pending;
+  return stats([
+    [
+      'Backlog',
+      count(info.num_pending),
+      held ? `${count(held.held_back)} held back by their key` : 'Not delivered yet',
+    ],
+    [
+      'Unacknowledged',
+      count(info.num_ack_pending),
+      (info.config.max_ack_pending ?? 0) > 0 && `Limit ${count(info.config.max_ack_pending ?? 0)}`,
+    ],
+    [
+      'Redelivered',
+      count(info.num_redelivered),
+      (info.config.max_deliver ?? 0) > 0 && `Gives up after ${info.config.max_deliver} deliveries`,
+    ],
+    info.config.deliver_subject
+      ? ['Subscriber', info.push_bound ? 'Present' : 'None', 'Push consumer']
+      : ['Waiting pulls', count(info.num_waiting), `Last delivery ${ago(info.delivered.last_active)}`],
+  ]);
+}
 
 /** @type {(consumer: Consumer, seq: number) => string} */
 const messageHref = ({ stream_name }, seq) =>
@@ -213,8 +222,10 @@ function progress({ info, oldest }) {
             muted(`, stored ${ago(oldest.time)}`),
           ],
         ],
-        ['Delivered up to', `Sequence ${count(delivered.stream_seq)}`],
+        // A fair consumer reads ahead of its deliveries.
+        [config.fairness_key ? 'Read up to' : 'Delivered up to', `Sequence ${count(delivered.stream_seq)}`],
         ['Ack floor', `Sequence ${count(floor.stream_seq)}`],
+        ['Last delivery', info.health?.jobs && ago(delivered.last_active)],
         ['Last ack', ago(floor.last_active)],
         [
           'Terminated',
@@ -222,7 +233,13 @@ function progress({ info, oldest }) {
             ? [`${count(terminated.count)} without a dead letter`, muted(`, last ${ago(terminated.last)}`)]
             : undefined,
         ],
-        ['Delivers to', config.deliver_subject && mono(config.deliver_subject)],
+        [
+          'Delivers to',
+          config.deliver_subject && [
+            mono(config.deliver_subject),
+            muted(info.push_bound ? ', with a subscriber' : ', without a subscriber'),
+          ],
+        ],
         ['Created', timestamp(info.created)],
       ]),
     ),

@@ -135,6 +135,31 @@ export async function act(page, action, fields = {}) {
 }
 
 /**
+ * Changes the JSON documents that the page receives.
+ * @param {Page} page
+ * @param {(document: any) => void} change
+ */
+export async function rewriteResponses(page, change) {
+  await page.routeWebSocket(/./, (near) => {
+    let rest = '';
+    near.connectToServer().onMessage((frame) => {
+      const lines = (rest + frame.toString()).split('\r\n');
+      rest = lines.splice(lines.at(-2)?.startsWith('MSG ') ? -2 : -1).join('\r\n');
+      const text = lines
+        .map((line) => `${line}\r\n`)
+        .join('')
+        .replace(/^(MSG .*) \d+\r\n(\{.*)\r\n/gm, (_, head, body) => {
+          const document = JSON.parse(body);
+          change(document);
+          return `${head} ${Buffer.byteLength(JSON.stringify(document))}\r\n${JSON.stringify(document)}\r\n`;
+        });
+      if (text) near.send(Buffer.from(text));
+    });
+  });
+  await page.reload();
+}
+
+/**
  * The serious and critical findings of axe-core.
  * @param {Page} page
  */

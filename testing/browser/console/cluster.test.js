@@ -3,7 +3,7 @@
 /** @import { Page } from 'playwright-core' */
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
-import { accessibilityFaults, button, go, launch, logIn, see, visit } from './browser.js';
+import { accessibilityFaults, button, go, launch, logIn, rewriteResponses, see, visit } from './browser.js';
 import { api, startCluster, until } from './servers.js';
 
 const [servers, browser] = await Promise.all([startCluster(), launch()]);
@@ -20,31 +20,6 @@ await until('the stream exists', () =>
  * @param {RegExp} name
  */
 const picture = (page, name) => page.getByRole('img', { name }).waitFor();
-
-/**
- * Changes the JSON documents that the page receives.
- * @param {Page} page
- * @param {(document: any) => void} change
- */
-async function rewriteResponses(page, change) {
-  await page.routeWebSocket(/./, (near) => {
-    let rest = '';
-    near.connectToServer().onMessage((frame) => {
-      const lines = (rest + frame.toString()).split('\r\n');
-      rest = lines.splice(lines.at(-2)?.startsWith('MSG ') ? -2 : -1).join('\r\n');
-      const text = lines
-        .map((line) => `${line}\r\n`)
-        .join('')
-        .replace(/^(MSG .*) \d+\r\n(\{.*)\r\n/gm, (_, head, body) => {
-          const document = JSON.parse(body);
-          change(document);
-          return `${head} ${Buffer.byteLength(JSON.stringify(document))}\r\n${JSON.stringify(document)}\r\n`;
-        });
-      if (text) near.send(Buffer.from(text));
-    });
-  });
-  await page.reload();
-}
 
 test('the system account sees the servers, their links and rebalancing', () =>
   visit(browser, servers[0].consoleUrl, async (page) => {

@@ -227,3 +227,14 @@ test('the blocking message is found if only one of the subjects ends with the ke
     assert.equal((await blockedKeys(get, info, []))[0]?.blocker?.seq, 2);
   }
 });
+
+test("a fair consumer's header key names no blocking message, because an earlier one may be waiting too", async () => {
+  const { get } = fakeStream(
+    ['o.a', 'o.b', 'o.c'].map((subject, at) => stored(at + 1, subject, { headers: [['Id', 'x']] })),
+  );
+  const info = consumer({
+    config: { ordering_key: 'header:Id', fairness_key: 'tokens:2' },
+    subjects_ack_pending: { busiest: [{ held_back: 1, first_seq: 2 }] },
+  });
+  assert.deepEqual(await blockedKeys(get, info, []), [{ key: 'x', held_back: 1, first_seq: 2 }]);
+});

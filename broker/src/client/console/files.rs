@@ -74,6 +74,7 @@ pub(super) static FILES: &[(&str, &[u8])] = files![
     "views/consumers.js",
     "views/dead-letters.js",
     "views/entries.js",
+    "views/jobs.js",
     "views/keys.js",
     "views/live.js",
     "views/message.js",

@@ -1,0 +1,142 @@
+// The states of jobs, the workers and the fairness keys on a consumer's page.
+
+/** @import { Page } from 'playwright-core' */
+import assert from 'node:assert/strict';
+import { after, test } from 'node:test';
+import { isDeepStrictEqual } from 'node:util';
+import { accessibilityFaults, go, launch, logIn, rewriteResponses, see, visit } from './browser.js';
+import { addConsumer, take } from './jobs.js';
+import { api, startSingle, until } from './servers.js';
+import { store } from './shop.js';
+
+const MARKUP = '<b>bold</b>';
+const RETRY_LATER = `-NAK {"delay": ${3600e9}}`;
+const [server, browser] = await Promise.all([startSingle(), launch()]);
+after(() => Promise.all([browser.close(), server.kill()]));
+const client = await server.connect('ops');
+
+/** @type {(name: string, steps: (page: Page) => Promise<void>, change?: (document: any) => void) => Promise<void>} */
+const scenario = (name, steps, change) =>
+  test(name, () =>
+    visit(browser, server.consoleUrl, async (page) => {
+      if (change) await rewriteResponses(page, change);
+      await logIn(page, 'ops');
+      await steps(page);
+    }),
+  );
+
+/** A stream with one job per key, and its consumer `w`. @type {(name: string, keys: string[], consumer?: object) => Promise<void>} */
+async function create(name, keys, consumer) {
+  await api(client, `STREAM.CREATE.${name}`, { name, subjects: [`${name}.>`] });
+  for (const key of keys) await store(client, `${name}.${key}`, 'job');
+  await addConsumer(client, name, 'w', consumer);
+}
+
+/** @type {(page: Page, label: string) => import('playwright-core').Locator} */
+const figure = (page, label) => page.locator('.stats > div').filter({ has: page.getByText(label, { exact: true }) });
+
+/** Waits for the cells of a card's table. @type {(page: Page, title: string, rows: string[][]) => Promise<unknown>} */
+const listed = (page, title, rows) =>
+  until(`${title} lists ${JSON.stringify(rows)}`, async () => {
+    const lines = await page.getByRole('region', { name: title }).locator('tbody tr').allInnerTexts();
+    return isDeepStrictEqual(
+      lines.map((line) => line.split('\t')),
+      rows,
+    );
+  });
+
+scenario('jobs are counted by state, worker and key, and names stay text', async (page) => {
+  await create('FAIR', [MARKUP, 'b', MARKUP, MARKUP, MARKUP, 'b'], { fairness_key: 'tokens:2' });
+  const worker = await server.connect('ops', MARKUP);
+  await take(worker, 'FAIR.w');
+  (await take(worker, 'FAIR.w')).respond(RETRY_LATER);
+  await worker.flush();
+  (await take(worker, 'FAIR.w')).respond('+ACK');
+  await go(page, 'streams/FAIR/consumers/w', '1 of the last 2 attempts');
+  for (const [label, value] of Object.entries({ Waiting: '3', Running: '1', 'Waiting for a retry': '1' })) {
+    assert.equal(await figure(page, label).locator('.value').innerText(), value);
+    await see(figure(page, label), /Oldest stored \d+ \w+ ago/);
+  }
+  await see(figure(page, 'Failure rate'), '50%');
+  assert.equal(await figure(page, 'Unknown').count(), 0);
+  await listed(page, 'Workers', [[MARKUP, '127.0.0.1', '1', '0']]);
+  await listed(page, 'Largest fairness keys', [
+    [MARKUP, '3', '1', '0'],
+    ['b', '0', '0', '1'],
+  ]);
+  assert.equal(await page.locator('main b').count(), 0);
+  assert.deepEqual(await accessibilityFaults(page), []);
+});
+
+scenario('a key whose retries have reached max_ack_pending says why it waits', async (page) => {
+  await create('HELD', ['a', 'a', 'b', 'b'], { fairness_key: 'tokens:2', max_ack_pending: 1 });
+  (await take(client, 'HELD.w')).respond(RETRY_LATER);
+  await go(page, 'streams/HELD/consumers/w', 'Starts no new job');
+  assert.match(await page.getByRole('row').filter({ hasText: 'Starts no new job' }).innerText(), /^a\n/);
+});
+
+scenario('many idle workers are listed on request', async (page) => {
+  await create('IDLE', []);
+  await go(page, 'streams/IDLE/consumers/w', 'No client has a job');
+  await see(page, 'No recent attempt');
+  const names = Array.from({ length: 11 }, (_, at) => `idle-${at}`);
+  for (const name of names) {
+    const worker = await server.connect('ops', name);
+    worker.subscribe(name);
+    worker.publish('$JS.API.CONSUMER.MSG.NEXT.IDLE.w', '', { reply: name });
+  }
+  await see(page, '0 busy, 11 idle');
+  await see(page, '6 of 11');
+  await page.getByRole('link', { name: 'Show all' }).click();
+  await listed(
+    page,
+    'Workers',
+    names.map((name) => [name, '127.0.0.1', '0', '1']),
+  );
+});
+
+scenario('the oldest unfinished job of a fair consumer lies behind its position', async (page) => {
+  await create('AHEAD', ['a', 'a', 'a', 'b'], { fairness_key: 'tokens:2' });
+  (await take(client, 'AHEAD.w')).respond('+ACK');
+  (await take(client, 'AHEAD.w')).respond('+ACK');
+  await go(page, 'streams/AHEAD/consumers/w', '0 of the last 2 attempts');
+  await see(page, /^Message 2$/);
+  await see(page, 'Read up to');
+  assert.equal(await page.getByText('Delivered up to').count(), 0);
+});
+
+scenario(
+  'jobs in an unknown state or without a known worker are shown',
+  async (page) => {
+    await create('MOVED', ['a']);
+    await take(client, 'MOVED.w');
+    await go(page, 'streams/MOVED/consumers/w', 'Running or waiting for a retry');
+    await listed(page, 'Workers', [
+      ['In another account', '', '1', '0'],
+      ['No known worker', '', '2', '0'],
+    ]);
+    assert.equal(await page.getByText('Oldest stored').count(), 0);
+  },
+  ({ health }) => {
+    const workers = [{ id: 'x', running: 1, pulls: 0 }];
+    if (health?.jobs) Object.assign(health.jobs, { unknown: 4, running: { count: 3, oldest: null }, workers });
+  },
+);
+
+scenario(
+  'a leader of an earlier release still has its counters',
+  async (page) => {
+    await create('OLD', ['a', 'b', 'c']);
+    await take(client, 'OLD.w');
+    await go(page, 'streams/OLD/consumers/w', 'Waiting pulls');
+    assert.deepEqual(await page.locator('.stats .value').allInnerTexts(), ['2', '1', '0', '0']);
+    assert.equal(await page.getByRole('region', { name: 'Workers' }).count(), 0);
+  },
+  ({ health }) => delete health?.jobs,
+);
+
+scenario('a push consumer has no list of workers, and says that its subscriber is missing', async (page) => {
+  await create('PUSHED', ['a'], { deliver_subject: 'pushed' });
+  await go(page, 'streams/PUSHED/consumers/w', 'without a subscriber');
+  assert.equal(await page.getByRole('region', { name: 'Workers' }).count(), 0);
+});
