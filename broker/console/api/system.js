@@ -1,12 +1,15 @@
 // Monitoring requests that every server answers: connections for any account, the rest for the system account.
 
 /** @import { Session } from '../nats/session.js' */
-/** @import { Client, Cluster, Jsz, MetaGroup, Statsz } from './types.js' */
-import { checked } from './jetstream.js';
+/** @import { Client, Cluster, Jsz, MetaGroup, Report, Statsz } from './types.js' */
+import { Failure, describe, isFailure } from '../nats/failure.js';
+import { accountProblems, checked } from './jetstream.js';
 
 export const CLIENTS_PER_SERVER_MAX = 256;
 /** Above this many replicas on a server, leaders and lag are not requested. */
 export const DETAILED_STREAMS_MAX = 1024;
+/** The answer of an earlier release to the system account's request for problems. */
+const NOT_ENABLED_FOR_ACCOUNT = 10_039;
 
 /**
  * @typedef {{name: string, id: string, cluster?: string, ver: string}} Identity
@@ -48,6 +51,23 @@ export async function clientDetail(session, server, cid) {
   const subject = session.isSystem ? '$SYS.REQ.SERVER.PING.CONNZ' : '$SYS.REQ.ACCOUNT.PING.CONNZ';
   const responses = await session.gather(subject, { auth: true, cid, subscriptions_detail: true });
   return responses.find((response) => response.server.name === server)?.data?.connections?.[0];
+}
+
+/**
+ * The problems of all accounts, or why the user gets none.
+ * @param {Session} session
+ * @returns {Promise<Report | string>}
+ */
+export async function allProblems(session) {
+  try {
+    return await accountProblems(session);
+  } catch (error) {
+    if (isFailure(error, 'disconnected', 'login')) throw error;
+    if (isFailure(error, 'no-responders')) return 'No server with JetStream answered.';
+    if (error instanceof Failure && error.code === NOT_ENABLED_FOR_ACCOUNT)
+      return 'This release reports them only to a user of each account.';
+    return describe(error);
+  }
 }
 
 /**

@@ -8,7 +8,7 @@
  */
 
 /**
- * @typedef {{severity: 'critical' | 'warning' | 'info', kind: string, stream?: string, consumer?: string, mqtt_client?: string, detail: string}} Reported
+ * @typedef {{severity: 'critical' | 'warning' | 'info', kind: string, account?: string, stream?: string, consumer?: string, mqtt_client?: string, detail: string}} Reported
  * @typedef {{problems: Reported[]}} Health
  * @typedef {'streams' | 'replicated' | 'messages' | 'bytes' | 'consumers' | 'pending' | 'ack_pending' | 'omitted'} Total
  * @typedef {Health & {complete: boolean, totals: Record<Total, number>}} Report

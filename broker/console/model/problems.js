@@ -1,7 +1,7 @@
 // Problems as the views show them. The server decides those of accounts, streams and consumers.
 
-/** @import { Account, Health, Reported, Unavailable } from '../api/types.js' */
-import { bytes, count, sentence } from './format.js';
+/** @import { Account, Health, Report, Reported, Unavailable } from '../api/types.js' */
+import { bytes, count, plural, sentence } from './format.js';
 
 /** The share of a limit from which it is reported. */
 export const NEARLY_FULL = 0.8;
@@ -55,6 +55,23 @@ export function reported({ severity: level, kind, stream, consumer, mqtt_client,
     detail,
     path: stream ? ['streams', stream, ...view] : undefined,
   };
+}
+
+/**
+ * A problem in the report of all accounts. It has no link, because the system user cannot open their streams.
+ * @param {Reported} problem
+ * @returns {Problem}
+ */
+export function reportedOfAccount(problem) {
+  const { account, stream, consumer } = problem;
+  const where = [account && `Account ${account}`, stream, consumer].filter(Boolean).join(' › ') || 'All accounts';
+  return { ...reported(problem), where, path: undefined };
+}
+
+/** What a report has covered. @param {Report} report */
+export function scopeOf({ totals, complete }) {
+  const scope = `Checked ${complete ? '' : 'only '}${plural(totals.streams, 'stream')} and ${plural(totals.consumers, 'consumer')}.`;
+  return totals.omitted ? `${scope} ${count(totals.omitted)} more problems are not listed.` : scope;
 }
 
 /** @type {Reported} */

@@ -12,10 +12,10 @@ import {
   listStreams,
 } from '../api/jetstream.js';
 import { addClientIds } from '../api/mqtt.js';
-import { bytes, count, plural, rate } from '../model/format.js';
+import { bytes, count, rate } from '../model/format.js';
 import { replicaGraph } from '../model/graph.js';
 import { consumerSeries, recordConsumers, recordStreams, recordTotalRate, streamSeries } from '../model/history.js';
-import { problemsOf, quotas, reported, unavailableStream, worstFirst } from '../model/problems.js';
+import { problemsOf, quotas, reported, scopeOf, unavailableStream, worstFirst } from '../model/problems.js';
 import { describe, isFailure } from '../nats/failure.js';
 import { chart } from '../ui/chart.js';
 import { h } from '../ui/dom.js';
@@ -112,13 +112,7 @@ function summary({ report, lists }) {
       false,
     );
   }
-  const { problems, totals, complete } = report;
-  const scope = `Checked ${complete ? '' : 'only '}${plural(totals.streams, 'stream')} and ${plural(totals.consumers, 'consumer')}.`;
-  return verdict(
-    problems.map(reported),
-    totals.omitted ? `${scope} ${count(totals.omitted)} more problems are not listed.` : scope,
-    complete,
-  );
+  return verdict(report.problems.map(reported), scopeOf(report), report.complete);
 }
 
 /** @param {Report} report */

@@ -1,15 +1,15 @@
-// The first screen of the system account: servers, their links, the meta group, rebalancing and the backup.
+// The first screen of the system account: all problems, servers, their links, the meta group, rebalancing and the backup.
 
 /** @import { Server } from '../api/system.js' */
-/** @import { MetaGroup } from '../api/types.js' */
+/** @import { MetaGroup, Report } from '../api/types.js' */
 /** @import { View } from '../app/page.js' */
 /** @import { Column } from '../ui/table.js' */
 /** @import { Tone } from '../ui/widgets.js' */
-import { DETAILED_STREAMS_MAX, surveyServers } from '../api/system.js';
+import { DETAILED_STREAMS_MAX, allProblems, surveyServers } from '../api/system.js';
 import { bytes, count, duration, plural, rate, roundTrip, sentence } from '../model/format.js';
 import { leaderCount, serverGraph } from '../model/graph.js';
 import { recordTotalRate, sum } from '../model/history.js';
-import { severity } from '../model/problems.js';
+import { reportedOfAccount, scopeOf, severity, worstFirst } from '../model/problems.js';
 import { clusterProblems, serverProblems } from '../model/server-problems.js';
 import { chart } from '../ui/chart.js';
 import { h } from '../ui/dom.js';
@@ -40,17 +40,18 @@ const REBALANCE = {
   waiting: ['warn', 'Waiting'],
 };
 
-/** `null` for a user of another account. @type {View<{servers: Server[], meta?: MetaGroup} | null>} */
+/** @typedef {{servers: Server[], meta?: MetaGroup, report: Report | string}} Data */
+
+/** `null` for a user of another account. @type {View<Data | null>} */
 export const servers = {
   heading: () => ({ title: 'Servers' }),
 
   async load({ session, history }, previous) {
     if (!session.isSystem) return null;
     // The first survey finds out whether a list of all streams is affordable.
-    const survey = await surveyServers(
-      session,
-      previous?.servers.every(({ jetstream }) => (jetstream?.streams ?? 0) <= DETAILED_STREAMS_MAX) ?? false,
-    );
+    const withStreams =
+      previous?.servers.every(({ jetstream }) => (jetstream?.streams ?? 0) <= DETAILED_STREAMS_MAX) ?? false;
+    const [survey, report] = await Promise.all([surveyServers(session, withStreams), allProblems(session)]);
     for (const direction of /** @type {const} */ (['received', 'sent'])) {
       for (const { name, stats } of survey.servers)
         history.record(`server ${name} ${direction}`, stats[direction].msgs);
@@ -60,7 +61,7 @@ export const servers = {
         survey.servers.map(({ name }) => `server ${name} ${direction}`),
       );
     }
-    return survey;
+    return { ...survey, report };
   },
 
   render(survey, { history, redraw }) {
@@ -92,13 +93,7 @@ export const servers = {
       { name: 'Out', points: history.values('sent') },
     ];
     return [
-      verdict(
-        clusterProblems(all, meta),
-        `${plural(all.length, 'server')} answered, with ${plural(
-          sum(all, ({ stats }) => stats.connections),
-          'connection',
-        )}.`,
-      ),
+      summary(survey),
       h(
         'div.columns',
         { class: nodes.length > COLUMN_NODES_MAX && 'stacked' },
@@ -114,6 +109,22 @@ export const servers = {
     ];
   },
 };
+
+/** @param {Data} data */
+function summary({ servers: all, meta, report }) {
+  const own = clusterProblems(all, meta);
+  const connections = sum(all, ({ stats }) => stats.connections);
+  const scope = `${plural(all.length, 'server')} answered, with ${plural(connections, 'connection')}.`;
+  if (typeof report === 'string')
+    return verdict(own, `${scope} Streams and consumers were not checked. ${report}`, false);
+  // The meta group's own problem already says so.
+  const others = report.problems.filter(({ kind }) => !(kind === 'NoMetaLeader' && meta && !meta.leader));
+  return verdict(
+    worstFirst([...own, ...others.map(reportedOfAccount)]),
+    `${scope} ${scopeOf(report)}`,
+    report.complete,
+  );
+}
 
 /** @param {MetaGroup} meta */
 function metaCard({ leader, cluster_size: size, replicas = [], rebalance }) {
