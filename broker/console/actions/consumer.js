@@ -7,7 +7,8 @@ import { apiSubject, checkSameStream, checked, consumerInfo, streamInfo } from '
 import { readAll, reader } from '../api/messages.js';
 import { filtersOf } from '../api/ordering.js';
 import { natsCommand } from '../model/command.js';
-import { count, parsePosition, plural, timestamp } from '../model/format.js';
+import { count, plural, timestamp } from '../model/format.js';
+import { POSITION_EXAMPLES, parsePosition, unixTimeHint } from '../model/position.js';
 import { toBytes } from '../nats/bytes.js';
 import { Failure } from '../nats/failure.js';
 import { h } from '../ui/dom.js';
@@ -72,7 +73,8 @@ export function pauseButton(context, { stream_name: stream, name, paused }) {
  * @param {string} start A sequence or a time.
  */
 async function sequenceOf({ session }, stream, start) {
-  const { seq, time } = parsePosition(start);
+  // `checkStart` compares a sequence with the stream's end.
+  const { seq, time } = parsePosition(start, Infinity);
   if (seq === 0) throw new Failure('invalid', 'Sequences start at 1.');
   if (time === undefined) return seq;
   const first = await reader(session, stream)({ start_time: time });
@@ -85,9 +87,7 @@ async function sequenceOf({ session }, stream, start) {
 function checkStart({ config, state }, seq) {
   const end = state.last_seq + 1;
   if (seq <= end) return;
-  // Ten digits can be a Unix time in seconds, and thirteen in milliseconds.
-  const time = { 10: seq * 1000, 13: seq }[String(seq).length];
-  const hint = time ? ` If that is a Unix time, enter ${timestamp(time)}.` : '';
+  const hint = unixTimeHint(seq);
   throw new Failure('invalid', `${config.name} ends before sequence ${count(seq)}.${hint} To skip all, enter ${end}.`);
 }
 
@@ -148,7 +148,7 @@ export function resetButton(context, consumer, retention) {
             ),
         field(
           'Start at stream sequence or time',
-          input('start', { placeholder: 'YYYY-MM-DD …' }),
+          input('start', { placeholder: POSITION_EXAMPLES }),
           `Leave it empty to start after the ack floor, which is ${count(floor.stream_seq)}.`,
         ),
       ],

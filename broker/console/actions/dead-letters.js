@@ -49,7 +49,7 @@ const WORDING = {
  */
 function asOf(filter, { ts, state }) {
   const end = Math.max(Date.parse(ts), Date.parse(state.last_ts)) + 1;
-  return { ...filter, until: new Date(Math.min(end, filter.until ? Date.parse(filter.until) : end)).toISOString() };
+  return filter.until && Date.parse(filter.until) < end ? filter : { ...filter, until: new Date(end).toISOString() };
 }
 
 /** @type {(context: Context, job: Job, progress: Progress) => Promise<Plan>} */

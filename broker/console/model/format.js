@@ -1,7 +1,5 @@
 // Numbers, sizes and times as text.
 
-import { Failure } from '../nats/failure.js';
-
 const NONE = '–';
 const whole = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
 const short = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 });
@@ -60,19 +58,6 @@ export function timestamp(time) {
   const date = new Date(time);
   if (!(date.getTime() > 0)) return NONE;
   return new Date(date.getTime() - date.getTimezoneOffset() * 60_000).toISOString().slice(0, 19).replace('T', ' ');
-}
-
-/**
- * Reads a sequence, or a date with an optional time in the browser's time zone.
- * @param {string} text
- * @returns {{seq: number, time?: undefined} | {seq?: undefined, time: string}}
- */
-export function parsePosition(text) {
-  if (/^\d{1,15}$/.test(text)) return { seq: Number(text) };
-  const time = /^\d{4}-\d\d-\d\d/.test(text) ? Date.parse(text.replace(/^[\d-]+$/, '$& 00:00').replace(' ', 'T')) : NaN;
-  if (Number.isNaN(time))
-    throw new Failure('invalid', `"${text}" is neither a sequence nor a time such as ${timestamp(Date.now())}.`);
-  return { time: new Date(time).toISOString() };
 }
 
 /** @param {string | number} time */

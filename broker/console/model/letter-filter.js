@@ -2,7 +2,7 @@
 
 /** @import { Change, Filter, TextField } from '../api/dead-letters.js' */
 import { quote } from './command.js';
-import { parsePosition } from './format.js';
+import { parsePosition } from './position.js';
 
 /** Each field is also a parameter of the view's URL. @type {[field: TextField, label: string][]} */
 export const TEXT_FIELDS = [
@@ -15,12 +15,16 @@ export const TEXT_FIELDS = [
   ['consumer', 'Consumer'],
 ];
 
-/** @param {(name: string) => string} value The text fields, and `from` and `to`: a sequence or a time. */
-export function parseFilter(value) {
+/**
+ * @param {(name: string) => string} value The text fields, and `from` and `to`: a sequence or a time.
+ * @param {number} lastSeq
+ * @param {number} now
+ */
+export function parseFilter(value, lastSeq, now) {
   /** @type {Filter} */
   const filter = {};
   for (const [field] of TEXT_FIELDS) if (value(field)) filter[field] = value(field);
-  const [from, to] = [value('from'), value('to')].map((text) => (text ? parsePosition(text) : undefined));
+  const [from, to] = [value('from'), value('to')].map((text) => (text ? parsePosition(text, lastSeq, now) : undefined));
   return { ...filter, since: from?.time, until: to?.time, start_seq: from?.seq, end_seq: to?.seq };
 }
 

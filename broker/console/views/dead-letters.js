@@ -22,15 +22,15 @@ import { opener, split, streamHeading } from './parts.js';
 /** The fields of the form. `exact_reason` is chosen among the groups. @type {[name: string, label: string, hint?: string][]} */
 const FIELDS = [
   ...TEXT_FIELDS.filter(([name]) => name !== 'exact_reason'),
-  ['from', 'From', 'Sequence or time'],
-  ['to', 'Up to', 'Sequence or time'],
+  ['from', 'From', 'Sequence, time or age'],
+  ['to', 'Up to', 'Sequence, time or age'],
 ];
 const COUNT_INPUTS = FIELDS.map(([name]) => name);
 const LIST_INPUTS = [...COUNT_INPUTS, 'exact_reason', 'page'];
 const FIRST_PAGE = { page: undefined, seq: undefined };
 
 /**
- * @typedef {{query: string, scan: Scan, reasons: Reasons}} Groups
+ * @typedef {{query: string, startedAt: number, scan: Scan, reasons: Reasons}} Groups
  * @typedef {{query: string, scan: Scan, letters: Letter[]}} List
  * @typedef {{info: Stream, selected?: Stored, filter?: Filter, groups?: Groups, list?: List, invalid?: string}} Data
  */
@@ -53,7 +53,7 @@ export const deadLetters = {
         streamInfo(session, name),
         seq ? reader(session, name)({ seq }) : undefined,
       ]);
-      data = { info, selected, ...startScans(context, name, context.isNavigation() ? previous : undefined) };
+      data = { info, selected, ...startScans(context, info, context.isNavigation() ? previous : undefined) };
       return data;
     } finally {
       if (previous) stopScans(previous, data);
@@ -87,19 +87,21 @@ function stopScans({ groups, list }, successor) {
 /**
  * Keeps each scan whose inputs are unchanged, so choosing a group, a page or a letter does not count again.
  * @param {Context} context
- * @param {string} name
+ * @param {Stream} stream
  * @param {Partial<Data>} [previous]
  */
-function startScans({ session, redraw }, name, { groups, list } = {}) {
+function startScans({ session, redraw }, { config: { name }, state }, { groups, list } = {}) {
+  // An age must mean the same time for the counts, each page and the actions.
+  const startedAt = groups?.query === queryOf(COUNT_INPUTS) ? groups.startedAt : Date.now();
   let filter;
   try {
-    filter = parseFilter(param);
+    filter = parseFilter(param, state.last_seq, startedAt);
   } catch (error) {
     return { invalid: describe(error) };
   }
   if (groups?.query !== queryOf(COUNT_INPUTS)) {
     const [reasons, all] = [new Reasons(), { ...filter, exact_reason: undefined }];
-    groups = { query: queryOf(COUNT_INPUTS), scan: new Scan(), reasons };
+    groups = { query: queryOf(COUNT_INPUTS), startedAt, scan: new Scan(), reasons };
     void groups.scan.run(
       (signal) => letterPages(session, name, 'count', all, signal),
       (page) => reasons.add(page.groups),

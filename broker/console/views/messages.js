@@ -7,8 +7,9 @@ import { deadLetter } from '../api/dead-letters.js';
 import { streamInfo } from '../api/jetstream.js';
 import { readBackward, readForward, reader } from '../api/messages.js';
 import { Search } from '../api/search.js';
-import { bytes, clock, count, parsePosition, plural, timestamp } from '../model/format.js';
+import { bytes, clock, count, plural, timestamp } from '../model/format.js';
 import { preview } from '../model/payload.js';
+import { POSITION_EXAMPLES, parsePosition } from '../model/position.js';
 import { Failure } from '../nats/failure.js';
 import { checkFilter } from '../nats/subjects.js';
 import { h, submitting } from '../ui/dom.js';
@@ -77,7 +78,7 @@ async function readSelection(get, { state }) {
   const [filter, text, from, isForward] = [param('subject') || '>', param('text'), param('from'), isOldestFirst()];
   checkFilter(filter);
   const all = { filter, text, first: state.first_seq, last: state.last_seq };
-  const { seq = 0, time } = parsePosition(from || '0');
+  const { seq = 0, time } = parsePosition(from || '0', state.last_seq);
   let bound = seq;
   if (time) {
     const later = (await get({ start_time: time }))?.seq ?? state.last_seq + 1;
@@ -117,7 +118,7 @@ function filters() {
     { onsubmit },
     field('Subject', input('subject', { value: param('subject'), placeholder: 'All subjects' })),
     field('Payload contains', input('text', { value: param('text') })),
-    field('Sequence or time', input('from', { value: param('from'), placeholder: 'YYYY-MM-DD …' })),
+    field('Sequence or time', input('from', { value: param('from'), placeholder: POSITION_EXAMPLES })),
     field(
       'Order',
       select(

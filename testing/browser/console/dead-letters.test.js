@@ -69,6 +69,8 @@ scenario('letters are grouped by reason, and a group or any filter narrows the l
     ['Up to', '2', '1,2'],
     ['From', '2200-01-01', ''],
     ['Up to', '2020-01-01', ''],
+    ['Up to', '1h30m', ''],
+    ['From', '2200-01-01T00:00:00.123456789+01:00', ''],
   ])) {
     await listed(page, '1,2,3,4,5');
     await page.getByLabel(label, { exact: true }).fill(text);
@@ -78,6 +80,10 @@ scenario('letters are grouped by reason, and a group or any filter narrows the l
   }
   await go(page, 'streams/FIND_DEAD/dead-letters?from=soon', 'neither a sequence nor a time');
   assert.equal(await button(page, 'Discard all').count(), 0);
+  await go(page, 'streams/FIND_DEAD/dead-letters?to=1798758000', 'If that is a Unix time, enter 202');
+  assert.equal(await button(page, 'Discard all').count(), 0);
+  await go(page, 'streams/FIND_DEAD/messages?from=1798758000', 'If that is a Unix time, enter 202');
+  await go(page, 'streams/FIND_DEAD/dead-letters?from=1d', '5 dead letters by reason');
   await go(page, 'streams/FIND_DEAD/dead-letters?original_subject=a..b', 'has the invalid subject filter "a..b"');
 });
 

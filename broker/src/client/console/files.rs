@@ -41,6 +41,7 @@ pub(super) static FILES: &[(&str, &[u8])] = files![
     "model/letter-filter.js",
     "model/limits.js",
     "model/payload.js",
+    "model/position.js",
     "model/problems.js",
     "model/reasons.js",
     "model/server-problems.js",
