@@ -17,10 +17,14 @@ const connection = await connect({ servers, maxReconnectAttempts: -1 });
 async function setup(js) {
   const manager = await js.jetstreamManager();
   for (const name of ["parcels", "failed"]) {
-    await manager.streams.add({ name, subjects: [`${name}.>`], num_replicas: 3 });
+    const stream = { name, subjects: [`${name}.>`], num_replicas: 3 };
+    await manager.streams.add(stream).catch((error) => {
+      if (error.code !== 10058) throw error; // The stream exists with other settings.
+      return manager.streams.update(name, stream);
+    });
   }
   await new Kvm(js).create("counters", { replicas: 3 });
-  await manager.consumers.add("parcels", {
+  const consumer = {
     durable_name: "tracking",
     ack_policy: AckPolicy.Explicit,
     ack_wait: nanos(30_000),
@@ -29,6 +33,10 @@ async function setup(js) {
       "myelin.dev/dead-letter-subject": "failed.tracking",
       "myelin.dev/ordering-key": "tokens:2",
     },
+  };
+  await manager.consumers.add("parcels", consumer).catch((error) => {
+    if (error.code !== 10148) throw error; // The consumer exists with other settings.
+    return manager.consumers.update("parcels", "tracking", consumer);
   });
 }
 
