@@ -57,6 +57,7 @@ nav:
       - guides/connect.md
       - Process work:
           - guides/work-queue.md
+          - guides/jobs.md
           - guides/ordered-work.md
           - Dead letters and ordering keys: reference/consumers.md
           - Replay and discard dead letters: reference/replay.md
