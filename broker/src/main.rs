@@ -31,6 +31,7 @@ fn main() -> ExitCode {
         Some("backup") => return cli::backup_command::run(&arguments[1..], &FileLoader),
         Some("dead-letters") => return cli::dead_letters::run(&arguments[1..], &FileLoader),
         Some("migrate") => return cli::migrate::run(&arguments[1..], &FileLoader),
+        Some("problems") => return cli::problems::run(&arguments[1..], &FileLoader),
         Some("request") => return cli::request::run(&arguments[1..], &FileLoader),
         Some("set-aside") => return cli::set_aside::run(&arguments[1..], &FileLoader),
         _ => {}

@@ -1,4 +1,5 @@
-//! The subcommands `myelin backup`, `myelin dead-letters`, `myelin migrate`, `myelin request` and `myelin set-aside`.
+//! The subcommands `myelin backup`, `myelin dead-letters`, `myelin migrate`, `myelin problems`, `myelin request` and
+//! `myelin set-aside`.
 //!
 //! They are a package of their own so that a release build can optimise them for size.
 
@@ -7,6 +8,7 @@ mod command;
 pub mod dead_letters;
 mod loader;
 pub mod migrate;
+pub mod problems;
 pub mod request;
 pub mod set_aside;
 

@@ -18,6 +18,9 @@ const FILES: [(&str, &str); 5] = [
     ("key", "Private key of the client certificate"),
 ];
 
+/// The flags of a command that finds its servers as the `nats` CLI does.
+pub(crate) const SERVERS: EndpointFlags = EndpointFlags { urls: "server", prefix: "", variable: "NATS_URL" };
+
 /// The names of one set of flags.
 pub(crate) struct EndpointFlags {
     /// The flag with the URLs.
@@ -90,6 +93,13 @@ impl EndpointFlags {
             tls_first: matches.get_flag(&format!("{prefix}tls-first")),
             domain: matches.get_one::<String>(&format!("{prefix}domain")).cloned(),
         }
+    }
+
+    /// Reads the flags and the process's environment. Without URLs, the endpoint is the local server.
+    pub(crate) fn read_or_localhost(&self, matches: &ArgMatches) -> Endpoint {
+        let mut endpoint = self.read(matches, &|name| std::env::var(name).ok());
+        endpoint.urls.get_or_insert_with(|| "localhost".to_owned());
+        endpoint
     }
 
     /// Fails if the endpoint has no URLs.

@@ -8,6 +8,6 @@ mod store;
 mod terminal;
 
 pub(crate) use client::{ApiClient, RequestError};
-pub(crate) use endpoint::{Endpoint, EndpointFlags};
+pub(crate) use endpoint::{Endpoint, EndpointFlags, SERVERS};
 pub(crate) use store::StoreFlags;
 pub(crate) use terminal::{Usage, parse_arguments, print, run};

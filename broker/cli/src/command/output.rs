@@ -32,6 +32,12 @@ pub(crate) fn printable(text: &str) -> String {
         .collect()
 }
 
+/// JSON on one line. `serde_json` leaves the control characters from U+007F on unescaped.
+pub(crate) fn printable_json(value: &serde_json::Value) -> String {
+    let escape = |own: char| if own.is_control() { format!("\\u{:04x}", u32::from(own)) } else { own.into() };
+    value.to_string().chars().map(escape).collect()
+}
+
 pub(crate) fn size(bytes: u64) -> String {
     let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
     match units.into_iter().find(|(shift, _)| bytes >> shift > 0) {

@@ -18,10 +18,9 @@ use serde_json::json;
 
 use self::plain_requests::PlainRequests;
 use crate::command::output::{Progress, counted, printable, table};
-use crate::command::{self, ApiClient, Endpoint, EndpointFlags, RequestError, Usage, print};
+use crate::command::{self, ApiClient, Endpoint, RequestError, SERVERS, Usage, print};
 use crate::loader::Loader;
 
-const SERVERS: EndpointFlags = EndpointFlags { urls: "server", prefix: "", variable: "NATS_URL" };
 /// The pause before a page that had to wait is requested again.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Workers can put an id into each reason. Further groups are only part of the total.
@@ -133,15 +132,13 @@ fn parse(arguments: &[String]) -> Result<Options, Usage> {
             "discard deletes the matching dead letters for good; check them with count, then add --force and its --end-seq",
         ));
     }
-    let mut endpoint = SERVERS.read(&matches, &|name| std::env::var(name).ok());
-    endpoint.urls.get_or_insert_with(|| "localhost".to_owned());
     Ok(Options {
         action,
         stream: text("stream").to_owned(),
         filter: filter(&matches),
         wait: matches.get_one("wait").copied().unwrap_or_default(),
         is_json: matches.get_flag("json"),
-        endpoint,
+        endpoint: SERVERS.read_or_localhost(&matches),
     })
 }
 

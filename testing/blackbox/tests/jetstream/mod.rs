@@ -58,6 +58,7 @@ mod overload;
 mod per_subject;
 mod problem_log;
 mod problems;
+mod problems_command;
 mod publish;
 mod pull;
 mod push;
