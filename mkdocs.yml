@@ -112,6 +112,7 @@ nav:
           - Permissions by path: reference/permissions.md
           - reference/direct-gets.md
           - reference/backup.md
+          - reference/commands.md
           - myelin backup: reference/backup-cli.md
           - myelin migrate: reference/migrate.md
       - Releases:

@@ -11,5 +11,6 @@ pub mod migrate;
 pub mod problems;
 pub mod request;
 pub mod set_aside;
+pub mod time_zone;
 
 pub use loader::Loader;

@@ -12,8 +12,8 @@ pub mod memory_limit;
 pub(crate) mod platform;
 mod stats;
 pub mod text_file;
-pub mod time_zone;
 
+pub(crate) use cli::time_zone;
 pub use identity::{COMPATIBLE_VERSION, Identity, VERSION};
 pub use life::{Life, Lifecycle};
 pub use stats::{Stats, Tally, Volume};

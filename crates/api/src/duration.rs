@@ -18,6 +18,9 @@ const UNITS: [(&str, u64); 8] = [
     ("h", 3_600_000_000_000),
 ];
 
+/// The unit that Myelin's own settings accept beyond those of Go.
+pub const DAYS: [(&str, u64); 1] = [("d", 86_400_000_000_000)];
+
 /// Why a text is not a duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ParseError<'a> {

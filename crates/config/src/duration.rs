@@ -19,7 +19,7 @@ pub(crate) fn parse(text: &str) -> Result<(bool, Duration), String> {
 
 /// Reads a duration that is not negative and may have days: `7d`, `1d12h`.
 pub fn parse_long_duration(text: &str) -> Result<Duration, String> {
-    let nanos = api::duration::parse(text, &[("d", 24 * 3600 * NANOS_PER_SECOND as u64)]).ok();
+    let nanos = api::duration::parse(text, &api::duration::DAYS).ok();
     let nanos = nanos.and_then(|nanos| u64::try_from(nanos).ok());
     nanos
         .map(Duration::from_nanos)

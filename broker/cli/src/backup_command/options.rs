@@ -8,9 +8,8 @@ use api::jetstream::backup::{CLOCK_SKEW_MAX, NAME_BYTES_MAX, StreamSelection, is
 use backup::ClusterId;
 use clap::{Args, Command, FromArgMatches as _, Subcommand};
 
-use super::clock;
 use super::storage::Storage;
-use crate::command::{Endpoint, EndpointFlags, Usage, parse_arguments};
+use crate::command::{Endpoint, EndpointFlags, Usage, parse_arguments, time};
 
 const SERVERS: EndpointFlags = EndpointFlags { urls: "server", prefix: "", variable: "MYELIN_BACKUP_SERVER" };
 
@@ -144,8 +143,8 @@ pub(super) struct Source {
 
 #[derive(Args)]
 pub(super) struct Moment {
-    /// Use the state at an RFC 3339 time, or a duration ago such as 90m or 2d [default: the newest]
-    #[arg(long, value_parser = time)]
+    /// Use the state at a time such as '2026-12-26 14:03' (local) or RFC 3339, or an age such as 2d [default: the newest]
+    #[arg(long, value_parser = past_time)]
     pub(super) time: Option<Time>,
     /// Use the state of a named backup
     #[arg(long, value_name = "NAME", conflicts_with = "time")]
@@ -187,16 +186,12 @@ fn name(text: &str) -> Result<String, String> {
     valid.ok_or_else(|| format!("use 1 to {NAME_BYTES_MAX} letters, digits, '-', '_' or '.'"))
 }
 
-fn time(text: &str) -> Result<Time, String> {
-    let now = Time::from_unix_nanos(clock::unix_nanos().into());
-    match (text.parse::<Time>(), config::parse_long_duration(text)) {
-        (Ok(time), _) if time.saturating_since(now) > CLOCK_SKEW_MAX => {
-            Err(format!("it is in the future; check its time zone, since it is now {now}"))
-        }
-        (Ok(time), _) => Ok(time),
-        (_, Ok(ago)) => Ok(Time::from_unix_nanos(now.unix_nanos() - ago.as_nanos() as i128)),
-        _ => Err("use a time such as 2026-12-26T14:03:00Z, or a duration ago such as 90m".to_owned()),
+fn past_time(text: &str) -> Result<Time, String> {
+    let (time, now) = (time::parse(text)?, time::now());
+    if time.saturating_since(now) > CLOCK_SKEW_MAX {
+        return Err(format!("it is in the future; check its time zone, since it is now {now}"));
     }
+    Ok(time)
 }
 
 /// An account's name can contain a slash, but a stream's cannot.
@@ -249,7 +244,7 @@ mod tests {
 
     #[test]
     fn a_duration_counts_back_from_now() {
-        let ago = Time::from_unix_nanos(clock::unix_nanos().into()).saturating_since(time("1d1h").unwrap());
+        let ago = time::now().saturating_since(past_time("1d1h").unwrap());
         assert_eq!((ago.as_secs() + 1800) / 3600, 25);
     }
 
@@ -257,7 +252,7 @@ mod tests {
     fn mistakes_name_their_remedy() {
         for (line, remedy) in [
             ("create first", "--server or MYELIN_BACKUP_SERVER"),
-            ("create a/b --server x", "letters, digits"),
+            ("create a/b -s x --user sys --password -p", "letters, digits"),
             ("restore --server x --stream orders", "use ACCOUNT/NAME"),
             ("restore --server x --time yesterday", "such as 2026-12-26T14:03:00Z"),
             ("restore --server x --time 9000-01-01T00:00:00Z", "check its time zone"),

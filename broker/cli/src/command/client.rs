@@ -92,7 +92,7 @@ impl ApiClient {
         let client = Box::pin(options.connect(addresses)).await;
         let client = client.map_err(|error| match error.kind() {
             kind @ ConnectErrorKind::AuthorizationViolation => {
-                format!("cannot connect: {kind}; check the login in the URL, or the credentials file")
+                format!("cannot connect: {kind}; check the user and password, or the credentials file")
             }
             _ => format!("cannot connect: {error}"),
         })?;

@@ -18,6 +18,15 @@ const FILES: [(&str, &str); 5] = [
     ("key", "Private key of the client certificate"),
 ];
 
+/// The names that the `nats` CLI has for some of the flags.
+const ALIASES: [(&str, &str); 5] = [
+    ("ca", "tlsca"),
+    ("cert", "tlscert"),
+    ("key", "tlskey"),
+    ("tls-first", "tlsfirst"),
+    ("domain", "js-domain"),
+];
+
 /// The flags of a command that finds its servers as the `nats` CLI does.
 pub(crate) const SERVERS: EndpointFlags = EndpointFlags { urls: "server", prefix: "", variable: "NATS_URL" };
 
@@ -38,7 +47,7 @@ pub(crate) struct Endpoint {
     prefix: &'static str,
     /// Comma-separated URLs.
     pub(crate) urls: Option<String>,
-    /// A user and password, or a token. A login in the URLs takes precedence.
+    /// A user and password, or a token. It takes precedence over a login in the URLs.
     login: Option<(String, Option<String>)>,
     creds: Option<PathBuf>,
     nkey: Option<PathBuf>,
@@ -54,13 +63,21 @@ impl EndpointFlags {
         // Names of options must be static, and a command is built once.
         let option = |name: &str| {
             let name: &'static str = format!("{}{name}", self.prefix).leak();
-            Arg::new(name).long(name)
+            let aliases = ALIASES.into_iter().filter(|(own, _)| *own == name).map(|(_, alias)| alias);
+            Arg::new(name).long(name).aliases(aliases)
         };
+        let text = |name, value, help| option(name).value_name(value).allow_hyphen_values(true).help(help);
         let file =
             |(name, help)| option(name).value_name("FILE").value_parser(value_parser!(PathBuf)).help(help);
         let help = "Comma-separated server URLs, with user:password@ or token@ if needed";
-        let urls = Arg::new(self.urls).long(self.urls).value_name("URLS");
+        let urls = Arg::new(self.urls)
+            .long(self.urls)
+            .short(self.prefix.is_empty().then_some('s'))
+            .value_name("URLS");
         let mut arguments = vec![urls.help(format!("{help} [env: {}]", self.variable))];
+        arguments.push(text("user", "NAME", "User name; without a password, a token"));
+        arguments.push(text("password", "PASSWORD", "Password; other users of this machine can see it"));
+        arguments.push(text("token", "TOKEN", "Token; other users of this machine can see it"));
         arguments.extend(FILES.map(file));
         arguments.push(option("tls-first").action(ArgAction::SetTrue).help("Start TLS before INFO"));
         arguments.push(option("domain").value_name("NAME").value_parser(domain).help("JetStream domain"));
@@ -76,7 +93,12 @@ impl EndpointFlags {
         let flag = |name: &str| matches.get_one::<PathBuf>(&format!("{prefix}{name}")).cloned();
         let file = |name: &str| flag(name).or_else(|| setting(name).map(PathBuf::from));
         let urls = matches.get_one::<String>(self.urls).cloned().or_else(|| env(self.variable));
-        let has_login = flag("creds").or_else(|| flag("nkey")).is_some()
+        let text = |name: &str| matches.get_one::<String>(&format!("{prefix}{name}")).cloned();
+        let password = || text("password").or_else(|| setting("password"));
+        let user = text("user").or_else(|| text("password").and_then(|_| setting("user")));
+        let in_flags = user.map(|user| (user, password())).or_else(|| Some((text("token")?, None)));
+        let has_login = in_flags.is_some()
+            || flag("creds").or_else(|| flag("nkey")).is_some()
             || urls.as_ref().is_some_and(|own| own.contains('@'));
         let login_file = |name: &str| if has_login { flag(name) } else { file(name) };
         let login = setting("user").map(|user| (user, setting("password")));
@@ -84,14 +106,15 @@ impl EndpointFlags {
             flag: self.urls,
             prefix,
             urls,
-            login: login.or_else(|| Some((setting("token")?, None))).filter(|_| !has_login),
+            login: in_flags
+                .or_else(|| login.or_else(|| Some((setting("token")?, None))).filter(|_| !has_login)),
             creds: login_file("creds"),
             nkey: login_file("nkey"),
             ca: file("ca"),
             cert: file("cert"),
             key: file("key"),
             tls_first: matches.get_flag(&format!("{prefix}tls-first")),
-            domain: matches.get_one::<String>(&format!("{prefix}domain")).cloned(),
+            domain: text("domain"),
         }
     }
 
@@ -127,7 +150,7 @@ pub(super) fn connect_options(
     // Credentials go only to the servers that the user named.
     let mut options = ConnectOptions::new().ignore_discovered_servers();
     let in_url = addresses.iter().find_map(|own| Some((decode(own.username()?), own.password().map(decode))));
-    match in_url.or_else(|| endpoint.login.clone()) {
+    match endpoint.login.clone().or(in_url) {
         Some((user, Some(password))) => options = options.user_and_password(user, password),
         Some((token, None)) => options = options.token(token),
         None => {}

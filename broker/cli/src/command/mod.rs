@@ -6,6 +6,7 @@ pub(crate) mod export;
 pub(crate) mod output;
 mod store;
 mod terminal;
+pub(crate) mod time;
 
 pub(crate) use client::{ApiClient, RequestError};
 pub(crate) use endpoint::{Endpoint, EndpointFlags, SERVERS};

@@ -13,7 +13,7 @@ pub(crate) struct StoreFlags {
     #[arg(short, long, global = true, value_name = "FILE")]
     config: Option<String>,
     /// The server's store_dir, instead of the one in the file
-    #[arg(long, global = true, value_name = "DIRECTORY")]
+    #[arg(long, alias = "store_dir", global = true, value_name = "DIRECTORY")]
     store_dir: Option<String>,
 }
 

@@ -7,9 +7,8 @@ mod target;
 
 use std::cmp::Reverse;
 use std::process::ExitCode;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
-use api::Time;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::dead_letters::{Action, Filter, Group, HEADER, Page, Summary};
 use clap::builder::NonEmptyStringValueParser;
@@ -18,7 +17,7 @@ use serde_json::json;
 
 use self::plain_requests::PlainRequests;
 use crate::command::output::{Progress, counted, printable, table};
-use crate::command::{self, ApiClient, Endpoint, RequestError, SERVERS, Usage, print};
+use crate::command::{self, ApiClient, Endpoint, RequestError, SERVERS, Usage, print, time};
 use crate::loader::Loader;
 
 /// The pause before a page that had to wait is requested again.
@@ -87,9 +86,13 @@ fn definition() -> Command {
             option("reason", "TEXT", "Only those whose reason contains this text"),
             option("exact-reason", "TEXT", "Only those with this whole reason"),
             option("contains", "TEXT", "Only those whose payload contains this text"),
-            option("since", "TIME", "Only those stored since this RFC 3339 time, or age such as 2h")
-                .value_parser(time),
-            option("until", "TIME", "Only those stored before this time or age").value_parser(time),
+            option(
+                "since",
+                "TIME",
+                "Only those stored since this time, such as '2027-01-03 15:00', or age such as 2h",
+            )
+            .value_parser(time::parse),
+            option("until", "TIME", "Only those stored before this time or age").value_parser(time::parse),
             option("start-seq", "SEQUENCE", "Only those from this sequence on")
                 .value_parser(value_parser!(u64)),
             option("end-seq", "SEQUENCE", "Only those up to this sequence").value_parser(value_parser!(u64)),
@@ -97,26 +100,12 @@ fn definition() -> Command {
                 .value_parser(value_parser!(u64).range(1..)),
             option("wait", "DURATION", "How long a replay waits for workers to make room")
                 .default_value("1m")
-                .value_parser(duration),
+                .value_parser(config::parse_long_duration),
             flag("republish", "Replays by storing the jobs again, so that every consumer receives them"),
             flag("json", "Prints a JSON object for each listed dead letter, or for the result"),
             flag("force", "Confirms a discard"),
         ])
         .args(SERVERS.arguments())
-}
-
-fn duration(text: &str) -> Result<Duration, &'static str> {
-    let nanos = api::duration::parse(text, &[("d", 86_400_000_000_000)]).ok();
-    nanos
-        .and_then(|own| u64::try_from(own).ok())
-        .map(Duration::from_nanos)
-        .ok_or("use a duration such as 90s")
-}
-
-fn time(text: &str) -> Result<Time, &'static str> {
-    let ago = duration(text).ok().and_then(|age| SystemTime::UNIX_EPOCH.elapsed().ok()?.checked_sub(age));
-    let ago = ago.map(|time| Time::from_unix_nanos(time.as_nanos().cast_signed()));
-    ago.or_else(|| text.parse().ok()).ok_or("use a time such as 2026-05-01T12:00:00Z, or an age such as 2h")
 }
 
 fn parse(arguments: &[String]) -> Result<Options, Usage> {

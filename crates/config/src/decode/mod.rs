@@ -51,7 +51,14 @@ impl Report {
                 }
                 // A key that holds the value of a variable needs no other meaning.
                 None if entry.is_referenced => {}
-                None => self.error(&entry.key_position, unknown_text(section, written)),
+                None => {
+                    let keys = schema::keys().filter(|key| key.section == section && key.is_supported);
+                    let names = keys.flat_map(|key| std::iter::once(&key.name).chain(key.aliases)).copied();
+                    self.error(
+                        &entry.key_position,
+                        unknown_text(section, written) + &suggestion(written, names),
+                    );
+                }
             }
         }
         fields
@@ -114,6 +121,17 @@ fn unknown_text(section: Section, written: &str) -> String {
         Section::Destination => format!("Unknown field \"{written}\" for mapping destination"),
         _ => format!("unknown field \"{written}\""),
     }
+}
+
+/// The end of a message that names the nearest of `known`. It is empty if none is within a few typing errors.
+fn suggestion<'a>(written: &str, known: impl Iterator<Item = &'a str>) -> String {
+    const EDITS_MAX: usize = 3;
+    let (written, edits_max) = (written.to_ascii_lowercase(), (written.len() / 4).min(EDITS_MAX));
+    // This also keeps a very long key from being compared.
+    let candidates = known.filter(|name| name.len().abs_diff(written.len()) <= edits_max);
+    let scored = candidates.map(|name| (strsim::osa_distance(&written, name), name));
+    let nearest = scored.filter(|(edits, _)| *edits <= edits_max).min_by_key(|(edits, _)| *edits);
+    nearest.map(|(_, name)| format!("; did you mean \"{name}\"?")).unwrap_or_default()
 }
 
 /// Whether `text` is a public nkey whose prefix letter is `kind`, such as `U` for a user.

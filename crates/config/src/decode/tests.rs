@@ -155,6 +155,8 @@ fn errors_have_their_texts_and_places() {
         ("port: abc", ":1:7: expected \"port\" to be an integer, got a string"),
         ("Debug: 1", ":1:8: expected \"Debug\" to be a boolean, got an integer"),
         ("foo: 1", ":1:1: unknown field \"foo\""),
+        ("jetstream { stor_dir: a }", ":1:13: unknown field \"stor_dir\"; did you mean \"store_dir\"?"),
+        ("Prot: 1", ":1:1: unknown field \"Prot\"; did you mean \"port\"?"),
         ("\n cluster { foo: 1 }", ":2:12: unknown field \"foo\""),
         (
             "max_payload: 100000000",

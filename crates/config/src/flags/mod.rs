@@ -160,7 +160,10 @@ impl Reader {
         while let Some(word) = words.next() {
             match word.to_ascii_lowercase().as_str() {
                 "version" => self.is_version = true,
-                "healthcheck" => health_url = Some(words.next().unwrap_or(HEALTH_URL_DEFAULT)),
+                "healthcheck" => match words.next() {
+                    Some("-h" | "--h" | "-help" | "--help" | "help") => self.is_help = true,
+                    url => health_url = Some(url.unwrap_or(HEALTH_URL_DEFAULT)),
+                },
                 "help" => self.is_help = true,
                 _ => return Err(UsageError(format!("unrecognized command: {word:?}"))),
             }

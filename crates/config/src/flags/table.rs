@@ -38,8 +38,9 @@ impl Flag {
     }
 }
 
-/// The flag of that name.
+/// The flag of that name. A hyphen can stand for an underscore, as in the subcommands' `--store-dir`.
 pub(super) fn find(name: &str) -> Option<&'static Flag> {
+    let name = &*name.replace('-', "_");
     SECTIONS.iter().flat_map(|(_, flags)| *flags).find(|flag| flag.names.contains(&name))
 }
 

@@ -25,6 +25,27 @@ async fn healthcheck_succeeds_only_for_status_200() {
 }
 
 #[tokio::test]
+async fn help_and_the_store_directory_have_the_same_flags_everywhere() {
+    let server = testkit::jetstream::server(&testkit::Target::myelin()).await;
+    let store = server.dir().join("js");
+    let store = store.to_str().unwrap();
+    for (arguments, text) in [
+        (&["healthcheck", "--help"][..], "healthcheck exits with 0"),
+        (&["--store-dir", store, "--version"], "Myelin"),
+        (&["--store_dir", store, "--version"], "Myelin"),
+        (&["set-aside", "list", "--store-dir", store], "Copies set aside: 0"),
+        (&["set-aside", "list", "--store_dir", store], "Copies set aside: 0"),
+        (&["dead-letters", "--help"], "-s, --server"),
+        (&["backup", "create", "--help"], "--password"),
+        (&["migrate", "--help"], "--from-user"),
+    ] {
+        let output = Command::new(testkit::broker()).args(arguments).output().await.unwrap();
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.success() && printed.contains(text), "{arguments:?}: {printed}");
+    }
+}
+
+#[tokio::test]
 async fn the_config_check_loads_certificates() {
     let tls = "tls { cert_file: absent.pem, key_file: absent.key }";
     for config in [tls.to_owned(), format!("cluster {{ listen: '127.0.0.1:-1', {tls} }}")] {

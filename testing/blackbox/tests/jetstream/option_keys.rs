@@ -84,7 +84,7 @@ fn changeable() -> [(&'static str, &'static str, Values); 3] {
             "max_ack_pending_per_subject",
             [("2", json!(2)), ("3", json!(3)), ("0", json!(0))],
         ),
-        ("deadline", "deadline", [("90s", seconds(90)), ("26h", seconds(26 * 3600)), ("", json!(0))]),
+        ("deadline", "deadline", [("90s", seconds(90)), ("1d2h", seconds(26 * 3600)), ("", json!(0))]),
     ]
 }
 

@@ -109,3 +109,20 @@ async fn names_cannot_control_the_terminal() {
         assert!(out.contains(shown) && !out.contains(name), "{out}");
     }
 }
+
+#[tokio::test]
+async fn the_login_is_given_as_for_the_nats_cli() {
+    let server = Server::start(&Target::myelin(), &format!("{CONFIG}{ACCOUNTS}")).await;
+    let address = server.client_addr().to_string();
+    let wrong = format!("nats://a:wrong@{address}");
+    for (flags, env, code) in [
+        (&["-s", &address, "--user", "c", "--password", "p"][..], &[][..], 0),
+        (&["-s", &address, "--user", "c"], &[("NATS_USER", "narrow"), ("NATS_PASSWORD", "p")], 0),
+        (&["-s", &address, "--password", "p"], &[("NATS_USER", "c"), ("NATS_PASSWORD", "wrong")], 0),
+        (&["--user", "c", "--password", "p"], &[("NATS_URL", &*wrong)], 0),
+        (&["-s", &wrong], &[("NATS_USER", "c"), ("NATS_PASSWORD", "p")], 1),
+    ] {
+        let (status, out, error) = run(flags, env).await;
+        assert_eq!(status, code, "{flags:?}: {out}{error}");
+    }
+}

@@ -182,7 +182,7 @@ impl Text for Nanos {
     }
 
     fn from_text(text: &str) -> Result<Self, &'static str> {
-        let nanos = if text.is_empty() { Ok(0) } else { duration::parse(text, &[]) };
+        let nanos = if text.is_empty() { Ok(0) } else { duration::parse(text, &duration::DAYS) };
         nanos.map(Self).map_err(|_| "is not a duration such as 30s or 26h")
     }
 }
