@@ -94,7 +94,7 @@ policy! {
         FallingBehind = "FallingBehind",
         /// The consumer starts beyond the end of its stream, and skips new messages.
         AheadOfStream = "AheadOfStream",
-        /// A `myelin.dev/` metadata key has no effect.
+        /// Metadata that is meant for Myelin has no effect.
         UnknownOption = "UnknownOption",
         /// Most of the recent attempts have ended with a NAK or a timeout.
         Failing = "Failing",

@@ -20,6 +20,24 @@ pub const OF_STREAM: [&str; 2] = [DIRECT_GETS, INTENDED_PROBLEMS];
 const OWNER: &str = "myelin.dev/owner";
 /// The keys that the operator and `myelin migrate` write.
 const OF_TOOLS: [&str; 3] = [OWNER, "myelin.dev/start", "myelin.dev/fenced"];
+/// The kinds of problems that no stream has. A stream's intended problems do not apply to its consumers.
+const KINDS_OF_CONSUMERS: [Kind; 15] = [
+    Kind::RemovedUnread,
+    Kind::Exhausted,
+    Kind::Terminated,
+    Kind::DeadLetters,
+    Kind::DeadLettersPending,
+    Kind::DeadlineMissed,
+    Kind::Blocked,
+    Kind::KeyBlocked,
+    Kind::ClientOffline,
+    Kind::Stalled,
+    Kind::AckLimitReached,
+    Kind::FallingBehind,
+    Kind::AheadOfStream,
+    Kind::Failing,
+    Kind::Paused,
+];
 /// A longer key or kind is cut before it is compared and shown.
 const SHOWN_CHARS_MAX: usize = 64;
 /// The share of letter pairs that a suggested name must have in common with the unknown one.
@@ -49,8 +67,8 @@ pub fn intended(metadata: &Metadata) -> impl Iterator<Item = Result<Kind, &str>>
     names.filter(|name| !name.is_empty()).map(kind)
 }
 
-/// Describes the first option with a value that has no effect, `myelin.dev/` key that is none of `options`, or intended
-/// kind that is unknown.
+/// Describes the first setting that has no effect: an option's value, a `myelin.dev/` key that is none of `options`, an
+/// option with a wrong prefix, or an intended kind.
 pub fn find_unknown(metadata: &Metadata, options: &[&str]) -> Option<String> {
     let is_ignored = |own: &Extension| metadata.get(own.key()).is_some_and(|text| own.ignores(text));
     if let Some(option) =
@@ -64,14 +82,44 @@ pub fn find_unknown(metadata: &Metadata, options: &[&str]) -> Option<String> {
     let has_prefix = |key: &&str| key.get(..PREFIX.len()).is_some_and(|own| own.eq_ignore_ascii_case(PREFIX));
     let mut keys = metadata.keys().map(String::as_str).filter(has_prefix);
     let Some(key) = keys.find(|key| !options.contains(key) && !OF_TOOLS.contains(key)) else {
-        let name = intended(metadata).find_map(Result::err)?;
-        return Some(format!("In {INTENDED_PROBLEMS}, {}", suggest(name, &Kind::ALL.map(Kind::as_str))));
+        return find_wrong_prefix(metadata, options).or_else(|| find_wrong_kind(metadata, options));
     };
     let owners = [("consumers", &of_consumer()[..]), ("streams", &OF_STREAM[..])];
     Some(match owners.iter().find(|(_, keys)| keys.contains(&key)) {
         Some((owner, _)) => format!("The metadata {key:?} has no effect here. It is an option of {owner}."),
         None => format!("The metadata {}", suggest(key, options)),
     })
+}
+
+fn find_wrong_prefix(metadata: &Metadata, options: &[&str]) -> Option<String> {
+    options.iter().filter(|option| !metadata.contains_key(**option)).find_map(|option| {
+        let key = metadata.keys().find(|key| has_wrong_prefix(key, option))?;
+        let shown = String::from_iter(key.chars().take(SHOWN_CHARS_MAX));
+        Some(format!("The metadata {shown:?} has no effect. Did you mean {option}?"))
+    })
+}
+
+/// Whether `key` is the option's name after a prefix such as `myelin.io/`, or after none. A single word such as `deadline`
+/// is ordinary metadata without a prefix.
+fn has_wrong_prefix(key: &str, option: &str) -> bool {
+    let name = option.trim_start_matches(PREFIX);
+    let parts = key.len().checked_sub(name.len()).and_then(|at| key.split_at_checked(at));
+    match parts.filter(|(_, end)| *end == name || is_variant(end, name)) {
+        Some(("", _)) => name.contains('-'),
+        Some((prefix, _)) => {
+            prefix.to_ascii_lowercase().starts_with("myelin") && prefix.ends_with(['/', '.'])
+        }
+        None => false,
+    }
+}
+
+fn find_wrong_kind(metadata: &Metadata, options: &[&str]) -> Option<String> {
+    let problem = intended(metadata).find_map(|kind| match kind {
+        Err(name) => Some(suggest(name, &Kind::ALL.map(Kind::as_str))),
+        Ok(kind) => (options == OF_STREAM && KINDS_OF_CONSUMERS.contains(&kind))
+            .then(|| format!("{kind} has no effect on a stream. Name it in the metadata of the consumer.")),
+    })?;
+    Some(format!("In {INTENDED_PROBLEMS}, {problem}"))
 }
 
 fn suggest(unknown: &str, known: &[&str]) -> String {
@@ -174,6 +222,17 @@ mod tests {
             (INTENDED_PROBLEMS, "paused, NoReaders", None),
             ("myelin.dev/owner", "", None),
             ("example.com/deadlin", "", None),
+            ("myelin.io/dead-letter-subject", "", Some("mean myelin.dev/dead-letter-subject?")),
+            ("Myelin.io/Deadline", "", Some("mean myelin.dev/deadline?")),
+            ("dead_letter_subject", "", Some("mean myelin.dev/dead-letter-subject?")),
+            (INTENDED_PROBLEMS, "RemovedUnread", None),
+            ("deadline", "30s", None),
+            ("owner", "", None),
+            ("direct-gets", "", None),
+            ("example.com/ordering-key", "", None),
+            ("myelin.example.com/team-deadline", "", None),
+            ("_myelin.ordering_key", "", None),
+            ("ééééédeadlin", "", None),
         ] {
             let found = find_unknown(&Metadata::from([(key.into(), value.into())]), &of_consumer());
             assert_eq!(found.is_some(), expected.is_some(), "{key}");

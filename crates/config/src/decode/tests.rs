@@ -150,6 +150,17 @@ fn bounds_are_exact() {
 }
 
 #[test]
+fn a_misspelt_setting_in_the_server_metadata_gets_a_warning() {
+    let found = |key: &str| warnings(&format!("server_metadata {{ {key:?}: never }}")).concat();
+    for key in ["myelin.dev/finalise-upgrade-after", "myelin.io/finalize-upgrade-after"] {
+        assert!(found(key).ends_with(&format!("did you mean {FINALIZE_UPGRADE_AFTER:?}?")), "{key}");
+    }
+    for key in [FINALIZE_UPGRADE_AFTER, "myelin.dev/location.zone", "team"] {
+        assert_eq!(found(key), "");
+    }
+}
+
+#[test]
 fn errors_have_their_texts_and_places() {
     for (text, expected) in [
         ("port: abc", ":1:7: expected \"port\" to be an integer, got a string"),

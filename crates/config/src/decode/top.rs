@@ -3,14 +3,16 @@
 use super::address::AddressParts;
 use super::{
     Report, accounts, authorization, cluster, gateway, imports, jetstream, leafnodes, mqtt, ocsp, oidc, set,
-    tls, trust, websocket,
+    suggestion, tls, trust, websocket,
 };
 use crate::declaration::Declared;
 use crate::diagnostic::Position;
 use crate::duration::parse_long_duration;
 use crate::field::{Field, SIZE_MAX};
 use crate::lang::{Kind, Map, Source};
-use crate::options::{EPHEMERAL_STORAGE, FINALIZE_UPGRADE_AFTER, HOST_DEFAULT, Options, PORT_DEFAULT, Port};
+use crate::options::{
+    CONFIG_HASH, EPHEMERAL_STORAGE, FINALIZE_UPGRADE_AFTER, HOST_DEFAULT, Options, PORT_DEFAULT, Port,
+};
 use crate::schema::Section;
 
 /// Options whose parts may stand in several keys.
@@ -90,6 +92,15 @@ fn identity(field: &Field<'_>, options: &mut Options, report: &mut Report) -> bo
 
 fn server_metadata(field: &Field<'_>, options: &mut Options, report: &mut Report) {
     set(&mut options.server_metadata, field.string_map(report));
+    let known = [CONFIG_HASH, EPHEMERAL_STORAGE, FINALIZE_UPGRADE_AFTER];
+    let unknown = options.server_metadata.keys().filter(|key| !known.contains(&key.as_str()));
+    for key in unknown.filter(|key| key.starts_with("myelin.")) {
+        // Only a near miss is reported: a later release may know other keys.
+        let advice = suggestion(key, known.into_iter());
+        if !advice.is_empty() {
+            report.warn(&field.value.position, format!("server_metadata {key:?} has no effect{advice}"));
+        }
+    }
     let ephemeral = options.server_metadata.get(EPHEMERAL_STORAGE);
     if let Some(text) = ephemeral.filter(|text| text.parse::<bool>().is_err()) {
         let message = format!("invalid {EPHEMERAL_STORAGE}: {text:?}; use \"true\" or \"false\"");

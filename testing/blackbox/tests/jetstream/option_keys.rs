@@ -176,3 +176,34 @@ async fn long_official_clients_create_change_and_remove_every_option() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_setting_without_effect_is_a_problem() {
+    let (_server, mut js) = with_streams(&Target::myelin()).await;
+    let ordinary = json!({"deadline": "30s", "example.com/ordering-key": "customer", "owner": "billing"});
+    for (path, metadata, expected) in [
+        (
+            "consumer",
+            json!({"myelin.io/dead-letter-subject": "DEAD"}),
+            "mean myelin.dev/dead-letter-subject?",
+        ),
+        ("consumer", json!({"dead-letter-subject": "DEAD"}), "mean myelin.dev/dead-letter-subject?"),
+        ("consumer", ordinary.clone(), ""),
+        ("STREAM.UPDATE.DEAD", ordinary, ""),
+        ("STREAM.UPDATE.DEAD", json!({"myelin.dev/intended-problems": "Full,NoReaders"}), ""),
+        (
+            "STREAM.UPDATE.DEAD",
+            json!({"myelin.dev/intended-problems": "RemovedUnread"}),
+            "no effect on a stream",
+        ),
+    ] {
+        let answer = match path {
+            "consumer" => configure(&mut js, metadata.clone()).await,
+            _ => js.api(path, &json!({"name": "DEAD", "metadata": metadata})).await,
+        };
+        assert!(answer["error"].is_null(), "{answer}");
+        let found = js.ok("PROBLEMS", Value::Null).await["problems"].to_string();
+        let is_reported = found.contains("UnknownOption");
+        assert!(is_reported != expected.is_empty() && found.contains(expected), "{metadata}: {found}");
+    }
+}
