@@ -11,4 +11,4 @@ pub(crate) mod time;
 pub(crate) use client::{ApiClient, RequestError};
 pub(crate) use endpoint::{Endpoint, EndpointFlags, SERVERS};
 pub(crate) use store::StoreFlags;
-pub(crate) use terminal::{Usage, parse_arguments, print, run};
+pub(crate) use terminal::{Usage, parse_arguments, print, print_note, run};

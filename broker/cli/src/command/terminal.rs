@@ -52,12 +52,16 @@ pub(crate) fn run<T, E: Display>(
             return ExitCode::SUCCESS;
         }
     };
-    // A closed terminal is not an error.
-    let _ = writeln!(std::io::stderr(), "{text}");
+    print_note(&text);
     ExitCode::from(code)
 }
 
 /// Prints a line. A closed terminal does not stop the command.
 pub(crate) fn print(text: &str) {
     let _ = writeln!(std::io::stdout(), "{text}");
+}
+
+/// Prints a line on standard error, where it does not disturb a program that reads the output.
+pub(crate) fn print_note(text: &str) {
+    let _ = writeln!(std::io::stderr(), "{text}");
 }

@@ -2,6 +2,7 @@
 //!
 //! The server does the work, a page per request. The command can be killed and repeated at any point.
 
+mod elsewhere;
 mod plain_requests;
 mod target;
 
@@ -17,7 +18,7 @@ use serde_json::json;
 
 use self::plain_requests::PlainRequests;
 use crate::command::output::{Progress, counted, printable, table};
-use crate::command::{self, ApiClient, Endpoint, RequestError, SERVERS, Usage, print, time};
+use crate::command::{self, ApiClient, Endpoint, RequestError, SERVERS, Usage, print, print_note, time};
 use crate::loader::Loader;
 
 /// The pause before a page that had to wait is requested again.
@@ -43,6 +44,11 @@ pub fn run(arguments: &[String], loader: &dyn Loader) -> ExitCode {
         let has_begun = total.count > 0 || !total.kept.is_empty();
         if result.is_ok() || has_begun {
             report(options, &mut total);
+        }
+        if result.is_ok() && !has_begun {
+            for hint in elsewhere::hints(&client, options).await {
+                print_note(&printable(&hint));
+            }
         }
         let advice =
             if has_begun && options.action.deletes() { ". The command is safe to repeat." } else { "" };
@@ -78,11 +84,11 @@ fn definition() -> Command {
                 .value_name("STREAM")
                 .required(true)
                 .value_parser(name)
-                .help("The stream that stores them"),
+                .help("The stream that stores them, not that of the jobs"),
             option("subject", "FILTER", "Only those on this dead-letter subject").value_parser(filter),
             option("original-subject", "FILTER", "Only those that had this subject").value_parser(filter),
             option("original-stream", "NAME", "Only those from this stream"),
-            option("consumer", "NAME", "Only those of this consumer"),
+            option("consumer", "[STREAM/]NAME", "Only those of this consumer"),
             option("reason", "TEXT", "Only those whose reason contains this text"),
             option("exact-reason", "TEXT", "Only those with this whole reason"),
             option("contains", "TEXT", "Only those whose payload contains this text"),
@@ -124,20 +130,30 @@ fn parse(arguments: &[String]) -> Result<Options, Usage> {
     Ok(Options {
         action,
         stream: text("stream").to_owned(),
-        filter: filter(&matches),
+        filter: filter(&matches)?,
         wait: matches.get_one("wait").copied().unwrap_or_default(),
         is_json: matches.get_flag("json"),
         endpoint: SERVERS.read_or_localhost(&matches),
     })
 }
 
-fn filter(matches: &ArgMatches) -> Filter {
+fn filter(matches: &ArgMatches) -> Result<Filter, Usage> {
     let text = |name| matches.get_one::<String>(name).cloned();
-    Filter {
+    let (mut stream, mut consumer) = (text("original-stream"), text("consumer"));
+    // The output names a consumer in this form. Neither name can contain a slash.
+    if let Some((origin, name)) = text("consumer").as_deref().and_then(|own| own.split_once('/')) {
+        if ![origin, name].into_iter().all(api::jetstream::name::is_valid) {
+            return Err(Usage::error("--consumer takes NAME or STREAM/NAME"));
+        } else if stream.is_some_and(|own| own != origin) {
+            return Err(Usage::error("--consumer and --original-stream name different streams"));
+        }
+        (stream, consumer) = (Some(origin.to_owned()), Some(name.to_owned()));
+    }
+    Ok(Filter {
         subject: text("subject"),
         original_subject: text("original-subject"),
-        stream: text("original-stream"),
-        consumer: text("consumer"),
+        stream,
+        consumer,
         reason: text("reason"),
         exact_reason: text("exact-reason"),
         contains: text("contains"),
@@ -146,7 +162,7 @@ fn filter(matches: &ArgMatches) -> Filter {
         start_seq: matches.get_one("start-seq").copied().unwrap_or(0),
         end_seq: matches.get_one("end-seq").copied(),
         limit: matches.get_one("limit").copied(),
-    }
+    })
 }
 
 /// An action that deletes is limited to the letters that it has counted. A job that fails again is left to the next run.

@@ -100,6 +100,27 @@ pub(crate) async fn expect(server: &Server, arguments: &str, code: i32, text: &s
     );
 }
 
+#[tokio::test]
+async fn the_command_leads_from_the_jobs_to_their_dead_letters() {
+    let Some((server, mut js)) = failed_queue(2).await else { return };
+    js.until("STREAM.INFO.DEAD", "it has the dead letters", |info| info["state"]["messages"] == 2).await;
+    for (arguments, code, text) in [
+        ("count WORK", 0, "myelin dead-letters count DEAD --original-stream WORK\n"),
+        ("discard WORK --force --consumer WORK/w", 0, "myelin dead-letters discard DEAD\n"),
+        ("count DEAD --original-stream WORK", 0, "2 dead letters"),
+        ("count DEAD --consumer WORK/w --since 2020-01-01", 0, "2 dead letters"),
+        ("count DEAD --consumer OTHER/w", 0, "0 dead letters"),
+        ("count DEAD --consumer WORK/w --original-stream OTHER", 2, "different streams"),
+        ("count DEAD --consumer WORK/", 2, "NAME or STREAM/NAME"),
+    ] {
+        expect(&server, arguments, code, text).await;
+    }
+    let output = command(&server, "count WORK --json").output().await.unwrap();
+    assert_eq!(serde_json::from_slice::<Value>(&output.stdout).unwrap()["count"], 0);
+    js.ok("STREAM.DELETE.DEAD", Value::Null).await;
+    expect(&server, "list WORK", 0, "\"DEAD\", which no stream of this account stores").await;
+}
+
 /// Stores a dead letter of a consumer that does not exist.
 async fn forge(js: &mut JetStream, stream: &str, subject: &str, body: &str) {
     let origin = [
