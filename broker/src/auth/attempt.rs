@@ -48,9 +48,12 @@ pub struct Library {
 /// The reason for refusing a login or for ending a connection. The text is for the server log only.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// Wrong, unknown or missing credentials.
+    /// A refusal without a more specific reason.
     #[error("authentication error")]
     Violation,
+    /// The credentials are missing, or match no configured user, in this way.
+    #[error("authentication error: {0}")]
+    Credentials(&'static str),
     /// A JWT or OIDC token was rejected for this reason.
     #[error("authentication error: {0}")]
     Token(String),
@@ -92,10 +95,22 @@ impl Refusal {
         Self::Token(printable(&reason.to_string()))
     }
 
+    /// The refusal of an attempt that selects no configured user.
+    pub(super) fn unknown_user(attempt: &Attempt) -> Self {
+        let Presented { user, nkey, token, jwt, .. } = &*attempt.credentials;
+        Self::Credentials(if user.is_some() || nkey.is_some() {
+            "unknown user"
+        } else if token.is_some() || jwt.is_some() {
+            "a token or JWT is not accepted here"
+        } else {
+            "no credentials, or no certificate of a known user"
+        })
+    }
+
     /// The `-ERR` text and the close reason. All wrong credentials look the same to the client.
     pub fn outcome(&self) -> (&'static str, CloseReason) {
         match self {
-            Self::Violation | Self::Token(_) | Self::ConnectionType => {
+            Self::Violation | Self::Credentials(_) | Self::Token(_) | Self::ConnectionType => {
                 (error::AUTHORIZATION_VIOLATION, CloseReason::AuthenticationFailure)
             }
             Self::Callout { close, .. } => (error::AUTHORIZATION_VIOLATION, *close),

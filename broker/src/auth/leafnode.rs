@@ -89,9 +89,10 @@ impl Authenticator {
         users: &LeafUsers,
         attempt: &Attempt,
     ) -> Result<Grant, Refusal> {
-        let (name, user) = users.find(attempt).ok_or(Refusal::Violation)?;
+        let (name, user) = users.find(attempt).ok_or_else(|| Refusal::unknown_user(attempt))?;
         if !user.is_proven(name, attempt, Occasion::Login).await {
-            return Err(Refusal::Violation);
+            let reason = if user.password.is_some() { "wrong password" } else { "wrong nkey signature" };
+            return Err(Refusal::Credentials(reason));
         }
         let account = self.account(&user.account).await.map_err(Refusal::token)?;
         Ok(Grant { user: Some(name.clone()), proxy_required: user.proxy_required, ..Grant::new(account) })

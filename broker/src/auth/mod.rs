@@ -190,7 +190,7 @@ impl Authenticator {
         let verified = match (self.callout_for(attempt, claim), claim) {
             (Some(callout), _) => return self.call_out(callout, attempt, claim, proxy).await,
             (None, Some(claim)) => claim.verify(attempt, Occasion::Login).await,
-            (None, None) => Err(Refusal::Violation),
+            (None, None) => Err(Refusal::unknown_user(attempt)),
         };
         verified.map_err(|refusal| self.explain_unknown_issuer(attempt).unwrap_or(refusal))
     }

@@ -73,7 +73,7 @@ impl Authenticator {
         if self.callout_for(attempt, claim).is_some() {
             return None;
         }
-        let Some(mut claim) = claim else { return Some(Err(Refusal::Violation)) };
+        let Some(mut claim) = claim else { return Some(Err(Refusal::unknown_user(attempt))) };
         let verified =
             old.users.find(attempt).filter(|before| !before.is_proven && old.oidc_token(attempt).is_none());
         claim.is_proven |= verified.is_some_and(|before| {

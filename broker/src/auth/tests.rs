@@ -77,7 +77,8 @@ async fn a_user_needs_its_password_plain_or_hashed() {
     assert!(auth.authenticate(&password("a", "pw")).await.is_ok());
     assert!(auth.authenticate(&password("b", "s3cret")).await.is_ok());
     for (user, wrong) in [("a", "pW"), ("a", ""), ("b", "s3creT"), ("b", &hash), ("c", "pw")] {
-        assert_eq!(auth.authenticate(&password(user, wrong)).await.unwrap_err(), Refusal::Violation);
+        let refusal = Refusal::Credentials(if user == "c" { "unknown user" } else { "wrong password" });
+        assert_eq!(auth.authenticate(&password(user, wrong)).await.unwrap_err(), refusal);
     }
     assert!(auth.authenticate(&attempt(Presented::default())).await.is_err());
 }
@@ -135,7 +136,7 @@ async fn a_reload_refuses_what_is_no_longer_good() {
         "accounts { A { users = [ {user: a, password: pw} ] }, B { users = [ {user: b, password: pw} ] } }";
     let refused =
         renewed(&password("a", "pw"), users, &users.replace("a, password: pw", "a, password: other")).await;
-    assert!(matches!(refused, Renewal::Refused(Refusal::Violation)));
+    assert!(matches!(refused, Renewal::Refused(Refusal::Credentials(_))));
     let typed = users.replace("a, password: pw", "a, password: pw, allowed_connection_types: [MQTT]");
     assert!(matches!(
         renewed(&password("a", "pw"), users, &typed).await,
@@ -143,9 +144,9 @@ async fn a_reload_refuses_what_is_no_longer_good() {
     ));
     let token = attempt(Presented { token: Some(Secret::new("t")), ..Presented::default() });
     let refused = renewed(&token, "authorization { token: t }", "authorization { token: u }").await;
-    assert!(matches!(refused, Renewal::Refused(Refusal::Violation)));
+    assert!(matches!(refused, Renewal::Refused(Refusal::Credentials(_))));
     let refused = renewed(&attempt(Presented::default()), "port: 4222", "authorization { token: u }").await;
-    assert!(matches!(refused, Renewal::Refused(Refusal::Violation)));
+    assert!(matches!(refused, Renewal::Refused(Refusal::Credentials(_))));
 }
 
 #[tokio::test]

@@ -274,7 +274,15 @@ impl Claim<'_> {
                 }
                 Proof::Implicit => false,
             };
-        if is_proven { Ok(grant.clone()) } else { Err(Refusal::Violation) }
+        if is_proven {
+            return Ok(grant.clone());
+        }
+        Err(Refusal::Credentials(match self.entry.proof {
+            Proof::Password(_) => "wrong password",
+            Proof::Token(_) => "wrong token",
+            Proof::Signature => "wrong nkey signature",
+            Proof::Implicit => "the user must log in with its certificate",
+        }))
     }
 
     /// Fills in the name of a user that needs no proof. A client without credentials also gets its password.

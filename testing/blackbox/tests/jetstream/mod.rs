@@ -38,6 +38,7 @@ mod dead_letters;
 mod direct;
 mod encryption;
 mod ephemeral;
+mod event_log;
 mod features;
 mod groups;
 mod imports;

@@ -10,7 +10,7 @@ use api::jetstream::response::{self, Body};
 use multiraft::NodeId;
 
 use super::context::Ctx;
-use super::{continuous_backup, digest, refusal, rescue};
+use super::{continuous_backup, digest, refusal, removal_log, rescue};
 use crate::base::host::Outgoing;
 use crate::peer::cluster::{consumer_replicas, peer_id};
 use crate::peer::request::{Stage, UpdateKind};
@@ -170,7 +170,11 @@ pub(super) fn system_request(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str])
 
 /// Deletes all streams of an account, even one that is disabled or no longer configured.
 fn purge_account(ctx: Ctx, account: &str) {
-    ctx.change(Change::PurgeAccount(account.to_owned()), |ctx, outgoing, result| {
+    let account = account.to_owned();
+    ctx.change(Change::PurgeAccount(account.clone()), move |ctx, outgoing, result| {
+        if result.is_ok() {
+            removal_log::account_purged(&ctx, &account);
+        }
         let shared = Arc::clone(&ctx.shared);
         let result = result.map(|_| response::AccountPurge { initiated: true });
         let join = Join::new(ctx.then(|ctx, outgoing, _| ctx.answer(outgoing, result)));

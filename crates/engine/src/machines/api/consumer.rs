@@ -9,8 +9,9 @@ use api::jetstream::stream::{Retention, Storage};
 use jetstream::{Request, Response};
 
 use super::context::Ctx;
+use super::removal_log;
 use crate::base::host::Outgoing;
-use crate::directory::StreamEntry;
+use crate::directory::{ConsumerEntry, StreamEntry};
 use crate::planning::dead_letter_cycles;
 
 pub(super) fn create(
@@ -236,7 +237,15 @@ pub(super) fn delete(ctx: Ctx, outgoing: &mut Outgoing, stream: &str, name: &str
         Err(error) => ctx.answer::<response::ConsumerDelete>(outgoing, Err(error)),
         Ok(stream) => {
             let request = Request::DeleteConsumer { consumer: name.into() };
-            ctx.ask(&stream, request, |_| response::ConsumerDelete::done());
+            let is_covered = |own: &ConsumerEntry| removal_log::covers_consumer(&stream.name, &own.config);
+            let is_logged = stream.consumers.read().get(name).is_some_and(is_covered);
+            let logged = is_logged.then(|| (stream.name.clone(), name.to_owned()));
+            ctx.ask_then(&stream, request, move |ctx, outgoing, result| {
+                if let (Ok(_), Some((stream, name))) = (&result, logged) {
+                    removal_log::consumer_deleted(&ctx, &stream, &name);
+                }
+                ctx.answer(outgoing, result.map(|_| response::ConsumerDelete::done()));
+            });
         }
     }
 }

@@ -14,6 +14,7 @@ mod list;
 mod problems;
 mod refusal;
 mod removal;
+mod removal_log;
 mod rescue;
 mod restore;
 mod route;

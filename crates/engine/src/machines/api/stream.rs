@@ -17,6 +17,7 @@ use multiraft::{GroupId, NodeId};
 
 use super::context::{Ctx, plain_info};
 use super::refusal::refuse_path;
+use super::removal_log;
 use crate::base::host::Outgoing;
 use crate::catalogue::Asset;
 use crate::directory::StreamEntry;
@@ -151,6 +152,7 @@ pub(super) fn delete(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
     let change = ctx.stream_change(name, StreamChange::Delete);
     ctx.change(change, move |ctx, outgoing, result| match result {
         Ok(Some(asset)) => {
+            removal_log::stream_deleted(&ctx, &asset.config.name);
             let nodes = asset.assignment.replicas.iter().map(|id| id.node());
             let remaining = nodes.filter(|node| leader.is_none_or(|leader| leader == *node)).collect();
             ctx.advance(Stage::Deleted { name: asset.config.name.clone(), group: asset.group, remaining });
@@ -257,10 +259,19 @@ pub(super) fn purge(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
     let asked = body.and_then(|body| Ok((body, ctx.stream(name)?)));
     match asked {
         Err(error) => ctx.answer::<response::StreamPurge>(outgoing, Err(error)),
-        Ok((purge, stream)) => ctx.ask(&stream, Request::Purge(purge), |answer| match answer {
-            Response::Purged(purged) => response::StreamPurge { success: true, purged },
-            _ => response::StreamPurge::default(),
-        }),
+        Ok((purge, stream)) => {
+            let name = name.to_owned();
+            ctx.ask_then(&stream, Request::Purge(purge.clone()), move |ctx, outgoing, result| {
+                let document = result.map(|answer| match answer {
+                    Response::Purged(purged) => {
+                        removal_log::purged(&ctx, &name, &purge, purged);
+                        response::StreamPurge { success: true, purged }
+                    }
+                    _ => response::StreamPurge::default(),
+                });
+                ctx.answer(outgoing, document);
+            });
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use store::stream::ColdRead;
 
 use super::admission::Admission;
 use super::agenda::Agenda;
+use super::election_log::ElectionLog;
 use super::reopens::Reopens;
 use super::resources::Resources;
 use super::sessions::{CatchUps, Exports};
@@ -59,6 +60,7 @@ pub(super) struct Context {
     pub(super) exports: Exports,
     pub(super) reopens: Reopens,
     pub(super) admission: Admission,
+    pub(super) election_log: ElectionLog,
     /// Leaders without a quorum that can append. They refuse messages, and do not count as uncommitted.
     pub(super) blocked: BTreeSet<GroupId>,
     /// The size of all retained logs of memory streams.
@@ -89,6 +91,7 @@ impl Context {
             exports: Exports::default(),
             reopens: Reopens::default(),
             admission: Admission::new(&shared.config, shared.mailboxes.shards[number].held_bytes.clone()),
+            election_log: ElectionLog::default(),
             blocked: BTreeSet::new(),
             retained_bytes: Counter::default(),
             open_bytes: [0; 2],

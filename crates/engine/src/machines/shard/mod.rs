@@ -14,6 +14,7 @@ mod catch_up;
 mod context;
 mod departures;
 mod direct_get;
+mod election_log;
 mod input;
 mod lifecycle;
 mod long_work;

@@ -157,7 +157,7 @@ impl Reporter<'_> {
     }
 
     pub(super) fn announce_leader(&self, cx: &mut Context) {
-        tracing::debug!("{} is now led by this server", self.local);
+        cx.election_log.record(self.local, &cx.shared.config.server_name, cx.now.monotonic);
         let cluster = self.cluster_info(cx);
         let (shared, outgoing, name) = (&cx.shared, &mut *cx.outgoing, &self.local.entry.name);
         let subject = format!("ADVISORY.STREAM.LEADER_ELECTED.{name}");
