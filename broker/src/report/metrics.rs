@@ -170,6 +170,11 @@ fn own(text: &mut Exposition, reporter: &Reporter) {
         "When the configuration was last loaded, in seconds since 1970",
         seconds(reporter.config_loaded().0),
     );
+    text.gauge(
+        "myelin_config_reload_failed",
+        "1 if the latest reload was refused, so the server runs its earlier configuration",
+        f64::from(u8::from(reporter.has_reload_failed.load(Relaxed))),
+    );
     let leaving = reporter.bus.life() >= Life::LameDuck;
     text.gauge("myelin_lame_duck", "1 in lame duck mode and during shutdown", f64::from(u8::from(leaving)));
     text.gauge(

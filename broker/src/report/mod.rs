@@ -19,6 +19,7 @@ pub mod varz;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use api::monitor::OptionsError;
@@ -99,6 +100,7 @@ pub struct Reporter {
     requests: Mutex<BTreeMap<&'static str, u64>>,
     usage: process::Usage,
     config_loaded: Mutex<(i64, Option<String>)>,
+    has_reload_failed: AtomicBool,
 }
 
 impl Reporter {
@@ -124,6 +126,7 @@ impl Reporter {
             requests: Mutex::default(),
             usage: process::Usage::default(),
             config_loaded: Mutex::new((clock::unix_nanos(), digest)),
+            has_reload_failed: AtomicBool::new(false),
         }
     }
 
@@ -144,6 +147,11 @@ impl Reporter {
     /// When the options were loaded (nanoseconds since 1970) and their digest.
     pub fn config_loaded(&self) -> (i64, Option<String>) {
         self.config_loaded.lock().clone()
+    }
+
+    /// Notes the outcome of the latest reload.
+    pub fn set_reload_failed(&self, has_failed: bool) {
+        self.has_reload_failed.store(has_failed, Relaxed);
     }
 
     /// Notes that options with this digest were loaded now.

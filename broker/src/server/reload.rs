@@ -85,7 +85,10 @@ struct Prepared {
 /// Reloads the configuration. The outcome is also in the log.
 pub async fn reload(server: &Arc<Server>) -> Result<(), ReloadError> {
     let _one_at_a_time = server.reloading.lock().await;
-    match prepare(server).await {
+    let prepared = prepare(server).await;
+    // A server without a file has no configuration that it could have missed.
+    server.reporter.set_reload_failed(prepared.is_err() && server.source.path.is_some());
+    match prepared {
         Ok((prepared, ocsp)) => {
             server.reporter.ocsp.commit(ocsp);
             commit(server, prepared).await;

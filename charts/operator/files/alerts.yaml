@@ -53,6 +53,13 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.namespace }}/{{ $labels.pod }} differs from the cluster's. Check NTP on its node."
           runbook: docs/guides/runbooks.md#myelinclockskew
+      - alert: MyelinReloadFailed
+        expr: myelin_config_reload_failed > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} has refused a reload, and runs its earlier configuration. Its log has the reason."
+          runbook: docs/guides/runbooks.md#myelinreloadfailed
       - alert: MyelinWalFailed
         expr: myelin_jetstream_log_failed > 0
         for: 1m

@@ -5,6 +5,7 @@ tests:
     input_series:
       - { series: 'up{nats_cluster="demo"}', values: 1x30 0x90 }
       - { series: 'gnatsd_healthz_status{nats_cluster="demo"}', values: 0x30 1x90 }
+      - { series: 'myelin_config_reload_failed{nats_cluster="demo"}', values: 0x30 1x90 }
       - { series: 'myelin_jetstream_log_failed{nats_cluster="demo"}', values: 0x30 1x90 }
       - { series: 'myelin_jetstream_failed_streams{nats_cluster="demo"}', values: 0x121 }
       - { series: 'myelin_jetstream_damaged_streams{nats_cluster="demo"}', values: 0x30 1x90 }
@@ -53,6 +54,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="MyelinServerDown"}', value: 1 }
           - { labels: '{alertname="MyelinServerUnhealthy"}', value: 1 }
+          - { labels: '{alertname="MyelinReloadFailed"}', value: 1 }
           - { labels: '{alertname="MyelinWalFailed"}', value: 1 }
           - { labels: '{alertname="MyelinStreamFault"}', value: 1 }
           - { labels: '{alertname="MyelinCopySetAside"}', value: 1 }

@@ -111,3 +111,17 @@ async fn a_random_port_can_be_replaced_only_by_its_number() {
     }
     server.reload(&config(&client, &route)).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_metric_shows_whether_the_latest_reload_has_failed() {
+    if !target().is_myelin() {
+        return;
+    }
+    let mut server = monitored(BASE).await;
+    for (text, value) in [(BASE, 0), ("max_paylod: 2000", 1), ("server_name: two", 1), (BASE, 0)] {
+        assert_eq!(server.reload(text).await.is_err(), value == 1, "{text}");
+        let metrics = server.get("/metrics").await.body;
+        let line = metrics.lines().find(|line| line.starts_with("myelin_config_reload_failed")).unwrap();
+        assert!(line.ends_with(&format!(" {value}")), "{text}: {line}");
+    }
+}
