@@ -132,11 +132,11 @@ groups:
           summary: "Consumer {{ $labels.consumer_name }} of stream {{ $labels.stream_name }} in {{ $labels.namespace }} loses messages to the stream's limits ({{ $labels.kind }})."
           runbook: docs/guides/runbooks.md#myelinmessagesremovedunread
       - alert: MyelinJobsFailing
-        expr: max by (namespace, nats_cluster, account, stream_name, consumer_name, kind) (myelin_jetstream_problem{kind=~"Exhausted|Terminated|DeadLetters|DeadLettersPending"}) > 0
+        expr: max by (namespace, nats_cluster, account, stream_name, consumer_name, kind) (myelin_jetstream_problem{kind=~"Failing|Exhausted|Terminated|DeadLetters|DeadLettersPending"}) > 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "Consumer {{ $labels.consumer_name }} of stream {{ $labels.stream_name }} in {{ $labels.namespace }} gives up on messages ({{ $labels.kind }})."
+          summary: "Consumer {{ $labels.consumer_name }} of stream {{ $labels.stream_name }} in {{ $labels.namespace }} has failing jobs ({{ $labels.kind }})."
           runbook: docs/guides/runbooks.md#myelinjobsfailing
       - alert: MyelinConsumerStalled
         expr: max by (namespace, nats_cluster, account, stream_name, consumer_name, kind) (myelin_jetstream_problem{kind=~"NoReaders|Stalled|AckLimitReached|KeyBlocked|FallingBehind|AheadOfStream"}) > 0

@@ -31,6 +31,8 @@ pub(crate) struct Waits {
     pub(crate) trend: Trend,
     /// A fair consumer has no memory for the keys of its newest messages.
     pub(crate) lacks_memory: bool,
+    /// The waiting jobs of the fairness keys that have reached their limit of retries.
+    pub(crate) stopped: u64,
 }
 
 /// What the rules need beyond a consumer's info and health.
@@ -58,6 +60,12 @@ impl ConsumerFacts {
     /// Whether that message is anything but a first attempt that is still running.
     fn is_stuck(&self, config: &ConsumerConfig) -> bool {
         self.oldest_delivery.0 > 1 || self.is_retrying || self.is_overdue(config)
+    }
+
+    /// Whether an undelivered message has waited long enough to report what holds it up.
+    fn has_waited(&self, config: &ConsumerConfig) -> bool {
+        let patience = if config.deadline.is_zero() { STALL } else { STALL.min(config.deadline.duration()) };
+        self.waits.undelivered.is_none_or(|age| age.duration() > patience)
     }
 
     /// The longest wait of a message. A job that runs does not wait, nor one whose retries `max_deliver` will end.
@@ -142,7 +150,7 @@ const DEADLINE_CAUSES: [(Kind, &str); 7] = [
     ),
     (Kind::Failing, "Most attempts fail, so more workers would not help. See Failing"),
     (Kind::Blocked, "Too many messages are held back. See Blocked"),
-    (Kind::KeyBlocked, "It waits for its ordering key, so more workers would not help. See KeyBlocked"),
+    (Kind::KeyBlocked, "It waits for its key, so more workers would not help. See KeyBlocked"),
 ];
 
 /// The remedy if none of those explains the wait.
@@ -232,6 +240,15 @@ fn check_keys(found: &mut Found<'_>, info: &ConsumerInfo, config: &ConsumerConfi
                       finished. Raise max_working_memory if it is set, or else the memory limit.";
         return found.add(Critical, Kind::Blocked, detail.into());
     }
+    if facts.waits.stopped > 0 && facts.has_waited(config) {
+        let detail = format!(
+            "{} waiting, because max_ack_pending ({}) jobs of their fairness key wait for a retry. Other keys go on. \
+             Repair the cause of the retries, or raise the limit.",
+            messages(facts.waits.stopped),
+            config.max_ack_pending
+        );
+        return found.add(Warning, Kind::KeyBlocked, detail);
+    }
     let Some(keys) = &info.subjects_ack_pending else { return };
     if keys.is_blocked {
         found.add(
@@ -253,17 +270,13 @@ fn ack_limit_cause(
     info: &ConsumerInfo,
     config: &ConsumerConfig,
     health: &ConsumerHealth,
-    is_stuck: bool,
+    (is_stuck, has_waited): (bool, bool),
 ) -> Option<String> {
     let retrying =
         health.jobs.as_ref().filter(|_| config.fairness_key.is_empty()).map_or(0, |jobs| jobs.retrying.count);
-    let has_waited = health.jobs.as_ref().is_some_and(|jobs| {
-        let patience = if config.deadline.is_zero() { STALL } else { STALL.min(config.deadline.duration()) };
-        jobs.waiting.oldest.is_none_or(|age| age.duration() > patience)
-    });
     if percent(retrying, config.max_ack_pending) > 50 && (is_stuck || has_waited && info.num_waiting > 0) {
         return Some(format!(
-            "{retrying} of those only wait for a retry. Repair their cause, raise the limit, or set a fairness key, \
+            "{retrying} unacknowledged jobs only wait for a retry. Repair their cause, raise the limit, or set a fairness key, \
              under which they hold up only their own key."
         ));
     }
@@ -311,8 +324,12 @@ fn check_progress(
         found.add(Warning, Kind::Stalled, detail);
     } else if backlog > 0
         && percent(limited, config.max_ack_pending) >= 100
-        && let Some(cause) =
-            ack_limit_cause(info, config, health, is_old && facts.is_stuck(config) && is_silent)
+        && let Some(cause) = ack_limit_cause(
+            info,
+            config,
+            health,
+            (is_old && facts.is_stuck(config) && is_silent, facts.has_waited(config)),
+        )
     {
         let detail =
             format!("{} waiting, because max_ack_pending ({limited}) is reached. {cause}", messages(backlog));

@@ -171,6 +171,10 @@ fn broken() -> Vec<Setup> {
             .consumer(json!({"max_ack_pending": 3}))
             .answers(|_, _| NAK_FOR_AN_HOUR)
             .is("warning AckLimitReached"),
+        queue("delays-stop-a-fairness-key")
+            .consumer(json!({"max_ack_pending": 3, "fairness_key": "subject"}))
+            .answers(|_, _| NAK_FOR_AN_HOUR)
+            .is("warning KeyBlocked"),
         queue("every-job-fails")
             .consumer(json!({"max_deliver": 10, "deadline": 30 * SECOND}))
             .answers(|_, _| "-NAK 5m")
@@ -390,5 +394,8 @@ fn the_remedy_for_a_missed_deadline_follows_from_its_cause() {
         let found = &last[setup.name];
         assert!(found[0].starts_with("critical DeadlineMissed") && found[0].contains(remedy), "{found:?}");
     }
-    assert!(last["retries"].iter().any(|own| own.contains("3 of those only wait for a retry")), "{last:?}");
+    assert!(
+        last["retries"].iter().any(|own| own.contains("3 unacknowledged jobs only wait for a retry")),
+        "{last:?}"
+    );
 }

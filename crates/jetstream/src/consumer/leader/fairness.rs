@@ -111,6 +111,15 @@ impl Fairness {
         self.backlogs >= KEYS_MAX
     }
 
+    /// The waiting jobs of the keys that start none, because too many of theirs wait for a retry.
+    pub(super) fn stopped(&self) -> u64 {
+        if self.pending.len() - self.running < self.retrying_max {
+            return 0;
+        }
+        let stopped = self.shares.values().filter(|share| share.retrying >= self.retrying_max);
+        stopped.map(|share| share.waiting.len() as u64).sum()
+    }
+
     pub(super) fn next(&self) -> Option<Next> {
         let (.., key) = self.order.first()?;
         let share = self.shares.get(key)?;

@@ -74,7 +74,8 @@ impl Leader {
             health.oldest_unfinished.map(|age| Sample { at: ctx.now(), unfinished, age: age.duration() });
         let trend = sample.map(|sample| statistics.samples.observe(sample)).unwrap_or_default();
         let lacks_memory = settings.is_fair() && self.pace.waits_to_park();
-        (health, Waits { undelivered, trend, lacks_memory })
+        let stopped = self.working.fairness().map_or(0, Fairness::stopped);
+        (health, Waits { undelivered, trend, lacks_memory, stopped })
     }
 
     /// Adds the workers and the largest keys.
