@@ -21,8 +21,7 @@ const OWNER: &str = "myelin.dev/owner";
 /// The keys that the operator and `myelin migrate` write.
 const OF_TOOLS: [&str; 3] = [OWNER, "myelin.dev/start", "myelin.dev/fenced"];
 /// The kinds of problems that no stream has. A stream's intended problems do not apply to its consumers.
-const KINDS_OF_CONSUMERS: [Kind; 15] = [
-    Kind::RemovedUnread,
+const KINDS_OF_CONSUMERS: [Kind; 14] = [
     Kind::Exhausted,
     Kind::Terminated,
     Kind::DeadLetters,
@@ -225,7 +224,7 @@ mod tests {
             ("myelin.io/dead-letter-subject", "", Some("mean myelin.dev/dead-letter-subject?")),
             ("Myelin.io/Deadline", "", Some("mean myelin.dev/deadline?")),
             ("dead_letter_subject", "", Some("mean myelin.dev/dead-letter-subject?")),
-            (INTENDED_PROBLEMS, "RemovedUnread", None),
+            (INTENDED_PROBLEMS, "Terminated", None),
             ("deadline", "30s", None),
             ("owner", "", None),
             ("direct-gets", "", None),

@@ -190,10 +190,10 @@ async fn a_setting_without_effect_is_a_problem() {
         ("consumer", json!({"dead-letter-subject": "DEAD"}), "mean myelin.dev/dead-letter-subject?"),
         ("consumer", ordinary.clone(), ""),
         ("STREAM.UPDATE.DEAD", ordinary, ""),
-        ("STREAM.UPDATE.DEAD", json!({"myelin.dev/intended-problems": "Full,NoReaders"}), ""),
+        ("STREAM.UPDATE.DEAD", json!({"myelin.dev/intended-problems": "Full,RemovedUnread"}), ""),
         (
             "STREAM.UPDATE.DEAD",
-            json!({"myelin.dev/intended-problems": "RemovedUnread"}),
+            json!({"myelin.dev/intended-problems": "Terminated"}),
             "no effect on a stream",
         ),
     ] {
