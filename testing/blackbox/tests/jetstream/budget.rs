@@ -79,7 +79,8 @@ async fn requests_beyond_the_bound_are_refused_and_others_go_on() {
     assert_eq!(client.fetch("S", "C", 1).await.len(), 1);
     client.ok("CONSUMER.DELETE.S.HOG", Value::Null).await;
     let used = memory(&server).await;
-    assert!(number(&used, "pull_requests") == 0 && number(&used, "waiting") <= 96, "{used}");
+    // The pending ack of `C` remains, and its worker.
+    assert!(number(&used, "pull_requests") == 0 && number(&used, "waiting") <= 2 * 96, "{used}");
 }
 
 #[tokio::test]

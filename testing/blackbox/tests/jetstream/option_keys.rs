@@ -75,7 +75,7 @@ async fn a_streams_option_works_in_every_spelling() {
 type Values = [(&'static str, Value); 3];
 
 /// The key and field of each option that an update can change.
-fn changeable() -> [(&'static str, &'static str, Values); 3] {
+fn changeable() -> [(&'static str, &'static str, Values); 4] {
     let seconds = |count: u64| json!(count * 1_000_000_000);
     [
         ("dead-letter-subject", "dead_letter_subject", ["a", "b", ""].map(|own| (own, json!(own)))),
@@ -85,6 +85,7 @@ fn changeable() -> [(&'static str, &'static str, Values); 3] {
             [("2", json!(2)), ("3", json!(3)), ("0", json!(0))],
         ),
         ("deadline", "deadline", [("90s", seconds(90)), ("1d2h", seconds(26 * 3600)), ("", json!(0))]),
+        ("fairness-key", "fairness_key", ["subject", "tokens:1", ""].map(|own| (own, json!(own)))),
     ]
 }
 

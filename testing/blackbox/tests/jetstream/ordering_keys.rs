@@ -100,7 +100,8 @@ async fn header_keys_survive_a_restart_a_deletion_and_a_purge() {
 async fn an_update_can_neither_change_nor_drop_the_key() {
     let (_server, mut js) = with_stream().await;
     configure(&mut js, json!({"ordering_key": "tokens:2"})).await;
-    for config in [json!({}), by_metadata("subject")] {
+    assert_eq!(configure(&mut js, json!({})).await["config"]["ordering_key"], "tokens:2");
+    for config in [by_metadata(""), by_metadata("subject")] {
         let error = configure(&mut js, config).await["error"].take();
         assert_eq!(error["err_code"], 20_006);
         assert!(error["description"].as_str().unwrap().contains("from \"tokens:2\""), "{error}");

@@ -68,10 +68,12 @@ async fn a_durable_stays_once_it_is_declared_or_used() {
 async fn a_durable_keeps_its_options_and_the_subjects_that_are_held_for_it() {
     let stream = json!({"storage": "memory", "retention": "interest"});
     let (_server, mut js) = restarted(stream, &json!({"dead_letter_subject": "dead"})).await;
-    assert_eq!(declare(&mut js, "", &json!({})).await, 20_001);
     let narrower = json!({"dead_letter_subject": "dead", "filter_subject": "s.a"});
     assert_eq!(declare(&mut js, "create", &narrower).await, 10_148);
     let later = json!({"dead_letter_subject": "dead", "deliver_policy": "new"});
     assert_eq!(declare(&mut js, "update", &later).await, 10_012);
     assert_eq!(declare(&mut js, "create", &later).await, 0);
+    assert_eq!(declare(&mut js, "", &json!({"deliver_policy": "new"})).await, 0);
+    let names = js.ok("CONSUMER.LIST.S", Value::Null).await;
+    assert_eq!(names["consumers"][0]["config"]["dead_letter_subject"], "dead");
 }

@@ -39,9 +39,12 @@ fn scopes(ctx: &Ctx) -> Vec<PublishScope> {
     if is_known { scopes } else { vec![PublishScope::default()] }
 }
 
+/// The names of an account's streams.
+type AccountStreams = (Arc<AccountEntry>, Vec<String>);
+
 impl Survey {
     /// Also returns the streams to ask, by account.
-    pub(super) fn begin(ctx: &Ctx) -> (Self, Vec<(Arc<AccountEntry>, Vec<String>)>) {
+    pub(super) fn begin(ctx: &Ctx) -> (Self, Vec<AccountStreams>) {
         let is_of_all = ctx.request.account.is_system;
         let mut survey = Self {
             is_of_all,
