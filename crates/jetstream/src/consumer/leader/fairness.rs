@@ -24,6 +24,9 @@ const LARGEST: usize = 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
     Running,
+    /// An earlier leader has delivered it. It counts against the limit of running jobs, but not against its key, which
+    /// would otherwise get no turn for a whole ack wait if the ack was lost with that leader.
+    Inherited,
     /// It waits for the delay of its NAK, or for its dead letter.
     Delayed,
     /// Its retry waits for a worker.
@@ -44,6 +47,7 @@ struct Share {
     waiting: Sequences,
     due: BTreeSet<u64>,
     running: usize,
+    inherited: usize,
     /// The delayed and the due jobs.
     retrying: usize,
     /// The turn in which it last got a worker, or appeared.
@@ -60,8 +64,16 @@ impl Share {
         has_job.then_some((self.running, self.turn, key))
     }
 
+    fn len(&self) -> usize {
+        self.waiting.len() + self.running + self.inherited + self.retrying
+    }
+
     fn count(&mut self, phase: Phase) -> &mut usize {
-        if phase == Phase::Running { &mut self.running } else { &mut self.retrying }
+        match phase {
+            Phase::Running => &mut self.running,
+            Phase::Inherited => &mut self.inherited,
+            Phase::Delayed | Phase::Due => &mut self.retrying,
+        }
     }
 }
 
@@ -171,7 +183,8 @@ impl Fairness {
     }
 
     fn shift(&mut self, sequence: u64, key: Key, from: Option<Phase>, to: Option<Phase>) {
-        let [was_running, is_running] = [from, to].map(|phase| phase == Some(Phase::Running));
+        let [was_running, is_running] =
+            [from, to].map(|phase| matches!(phase, Some(Phase::Running | Phase::Inherited)));
         self.running = self.running + usize::from(is_running) - usize::from(was_running);
         self.turn += 1;
         let turn = self.turn;
@@ -188,7 +201,7 @@ impl Fairness {
             } else if from == Some(Phase::Due) {
                 share.due.remove(&sequence);
             }
-            if is_running {
+            if to == Some(Phase::Running) {
                 share.turn = turn;
             }
         });
@@ -217,7 +230,7 @@ impl Fairness {
             self.order.extend(after);
         }
         self.backlogs = self.backlogs + usize::from(!share.waiting.is_empty()) - usize::from(had_backlog);
-        if share.waiting.is_empty() && share.running + share.retrying == 0 {
+        if share.len() == 0 {
             self.shares.remove(&key);
             if self.shares.capacity() > 4 * self.shares.len().max(4) {
                 self.shares.shrink_to(2 * self.shares.len());
@@ -228,7 +241,7 @@ impl Fairness {
     /// The keys with the most unfinished jobs.
     pub(super) fn largest(&self) -> Vec<KeyJobs> {
         fn order(share: &Share) -> (Reverse<usize>, &[u8]) {
-            (Reverse(share.waiting.len() + share.running + share.retrying), &share.name)
+            (Reverse(share.len()), &share.name)
         }
         let mut shares = Vec::from_iter(self.shares.values());
         if shares.len() > LARGEST {
@@ -239,7 +252,7 @@ impl Fairness {
         let describe = |share: &Share| KeyJobs {
             key: String::from_utf8_lossy(&share.name).into_owned(),
             waiting: share.waiting.len() as u64,
-            running: share.running as u64,
+            running: (share.running + share.inherited) as u64,
             retrying: share.retrying as u64,
         };
         shares.into_iter().map(describe).collect()

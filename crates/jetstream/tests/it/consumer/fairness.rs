@@ -115,6 +115,20 @@ fn the_key_with_the_fewest_running_jobs_goes_first_and_equals_take_turns() {
 }
 
 #[test]
+fn an_ack_that_is_lost_with_the_leader_costs_its_key_no_turn() {
+    let mut queue = Queue::new(&fair(), &[("a", 10), ("b", 2)]);
+    let jobs = queue.fetch(2);
+    queue.answer(&jobs[..1], "+ACK");
+    queue.fail_over();
+    let one_worker = [(); 2].map(|()| {
+        let jobs = queue.fetch(1);
+        queue.answer(&jobs, "+ACK");
+        jobs[0].sequence
+    });
+    assert!(one_worker.contains(&12), "{one_worker:?}");
+}
+
+#[test]
 fn waiting_retries_stop_only_their_own_key_also_under_a_new_leader() {
     for nak in ["-NAK 100s", "-NAK"] {
         for (config, expected) in
@@ -226,6 +240,8 @@ struct Model {
     running: BTreeMap<u64, Job>,
     /// They have got a NAK, and are due at this step.
     retrying: BTreeMap<u64, (String, u64)>,
+    /// The running jobs that an earlier leader has delivered.
+    inherited: BTreeSet<u64>,
     is_ordered: bool,
 }
 
@@ -252,7 +268,12 @@ impl Model {
     fn check_pull(&mut self, job: Option<Job>, now: u64, seed: u64) {
         let available = if self.running.len() < LIMIT { self.available(now) } else { BTreeMap::new() };
         let Some(job) = job else { return assert!(available.is_empty(), "a worker idles, seed {seed}") };
-        let running = |key: &str| self.running.values().filter(|own| own.subject.starts_with(key)).count();
+        let running = |key: &str| {
+            self.running
+                .values()
+                .filter(|own| own.subject.starts_with(key) && !self.inherited.contains(&own.sequence))
+                .count()
+        };
         assert_eq!(available.get(&job.subject[..1]), Some(&job.sequence), "seed {seed}");
         assert_eq!(
             available.keys().map(|key| running(key)).min(),
@@ -266,6 +287,7 @@ impl Model {
     fn forget(&mut self, sequence: u64) {
         self.waiting.remove(&sequence);
         self.running.remove(&sequence);
+        self.inherited.remove(&sequence);
         self.retrying.remove(&sequence);
     }
 }
@@ -305,7 +327,10 @@ fn each_pull_gets_the_oldest_available_job_of_a_key_with_the_fewest_running() {
                     now += 1;
                     queue.0.advance(Duration::from_secs(1));
                 }
-                (11, _) if below(3) == 0 => _ = queue.fail_over(),
+                (11, _) if below(3) == 0 => {
+                    queue.fail_over();
+                    model.inherited.extend(model.running.keys());
+                }
                 (12, _) if let Some(&sequence) = model.waiting.keys().nth(below(model.waiting.len())) => {
                     model.forget(sequence);
                     queue.apply(Entry::Remove { sequence, reason: RemoveReason::Deleted });

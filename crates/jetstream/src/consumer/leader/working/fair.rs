@@ -23,10 +23,11 @@ impl WorkingCopy {
     }
 
     fn phase(&self, sequence: u64) -> Option<Phase> {
-        let is_failed = self.state.pending.get(&sequence)?.holder == Holder::RETRY;
+        let holder = self.state.pending.get(&sequence)?.holder;
         Some(match self.queue.contains(sequence) {
             true => Phase::Due,
-            false if is_failed || self.state.is_given_up(sequence) => Phase::Delayed,
+            false if holder == Holder::RETRY || self.state.is_given_up(sequence) => Phase::Delayed,
+            false if holder == Holder::UNKNOWN => Phase::Inherited,
             false => Phase::Running,
         })
     }
