@@ -121,6 +121,20 @@ async fn messages_before_a_consumers_start_are_not_replayed() {
 }
 
 #[tokio::test]
+async fn a_fair_consumer_keeps_its_waiting_jobs_even_if_the_key_is_removed() {
+    for key in ["subject", ""] {
+        let mut sides = start(Source::Myelin, "interest").await;
+        put(&mut sides.old, "c", json!({"fairness_key": "subject"})).await;
+        fill(&mut sides.old, "a.x", 3).await;
+        let first = sides.old.fetch_wait("A", "c", 1).await;
+        sides.old.ack(&first[0]).await;
+        put(&mut sides.old, "c", json!({"fairness_key": key})).await;
+        sides.migrate("--cutover").expect(0).await;
+        assert_eq!(fetched(&mut sides.new, "A", "c").await, [2, 3]);
+    }
+}
+
+#[tokio::test]
 async fn a_message_that_reached_max_deliver_stays_in_an_interest_stream() {
     for source in [Source::Standalone(""), Source::Standalone(NO_BACKUPS), Source::Myelin] {
         let mut sides = start(source, "interest").await;

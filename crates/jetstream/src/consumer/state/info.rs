@@ -27,7 +27,7 @@ pub(crate) fn describe(
     let group =
         group.map(|group| PriorityGroupState { group: group.clone(), ..PriorityGroupState::default() });
     // Most parked messages of a fair consumer wait for a worker. Only its leader knows those that wait for their key.
-    let held_back = if settings.is_fair() { 0 } else { state.parked.len() };
+    let held_back = if settings.limits_keys() && !settings.is_fair() { state.parked.len() } else { 0 };
     ConsumerInfo {
         stream_name: ctx.facts.name().to_owned(),
         name: name.to_string(),
@@ -37,6 +37,7 @@ pub(crate) fn describe(
         ack_floor,
         num_ack_pending: state.pending.len() as i64,
         num_redelivered: state.num_redelivered(settings.deliver_max) as i64,
+        num_passed: (state.parked.len() - held_back) as u64,
         paused: paused.is_some(),
         pause_remaining: paused.map_or(Nanos::ZERO, Nanos::from),
         ts: api_time(now),
