@@ -115,7 +115,7 @@ impl Consumer {
     }
 
     pub(crate) fn restore_parked(&mut self) {
-        self.committed.rewrite(|definition, state| backup::restore_parked(&definition.settings, state));
+        self.committed.rewrite(|definition, state| backup::restore_parked(&definition.config, state));
     }
 
     pub(crate) fn forget_missing(&mut self, store: &dyn StreamStore) -> Result<(), StoreError> {

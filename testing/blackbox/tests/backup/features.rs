@@ -215,5 +215,13 @@ async fn a_fair_consumer_keeps_the_jobs_that_it_has_passed() {
     create(&server, "first").await;
     replace(&server, &mut js, "jobs").await;
     assert_eq!(take(&mut js, 2).await, [2, 7]);
-    assert_eq!(take(&mut js, 3).await, [3, 4, 5]);
+    js.consumer(
+        "jobs",
+        json!({"durable_name": "worker", "ack_policy": "explicit", "fairness_key": "", "max_deliver": 1}),
+    )
+    .await;
+    create(&server, "second").await;
+    js.ok("STREAM.DELETE.jobs", Value::Null).await;
+    Run::online(&server, &["restore", "--backup", "second", "--stream", "$G/jobs"]).expect(0).await;
+    assert_eq!(take(&mut js, 3).await, [3, 4, 5], "without the key, they still have their first attempt");
 }

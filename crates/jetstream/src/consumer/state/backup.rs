@@ -18,7 +18,6 @@ use super::listing::Listing;
 use super::progress::{Cause, DeadLetterLog, PARKED_LISTED_MAX, Pending, Position, State, clean};
 use super::replays::{ALIAS, Replays};
 use super::sequences::Sequences;
-use super::settings::Settings;
 use crate::snapshot::document::{
     ConsumerDocument, ConsumerState, DeadLetters, Pair, PendingDeadLetter, PendingMessage,
 };
@@ -210,10 +209,10 @@ pub(crate) fn restore_initial_values(
 
 /// Parks the messages again that were parked at the time of the backup. As pending messages they would all be
 /// redelivered at once, whatever their keys.
-pub(crate) fn restore_parked(settings: &Settings, state: &mut State) {
+pub(crate) fn restore_parked(config: &ConsumerConfig, state: &mut State) {
     let State { pending, parked, .. } = state;
     let was_parked = |_: &u64, own: &mut Pending| own.at == NEVER_DELIVERED && own.count == 1;
-    if settings.parks() {
+    if config.ack_policy == AckPolicy::Explicit {
         parked.extend(pending.extract_if(.., was_parked).map(|(sequence, _)| sequence));
     }
 }
