@@ -50,10 +50,12 @@ pub fn of_consumer() -> [&'static str; Extension::ALL.len() + 1] {
 /// Gives an update those of the `options` in `present` that it omits, and takes out those that it empties. The operator's
 /// updates declare everything, so they keep none.
 pub fn keep_omitted(update: &mut Metadata, present: &Metadata, options: &[&str]) {
-    for (key, value) in options.iter().filter_map(|key| present.get_key_value(*key)) {
-        match update.get(key) {
-            Some(given) if given.is_empty() && !value.is_empty() => _ = update.remove(key),
-            None if !update.contains_key(OWNER) => _ = update.insert(key.clone(), value.clone()),
+    for &key in options {
+        match (update.get(key), present.get(key)) {
+            (Some(given), value) if given.is_empty() && value != Some(given) => _ = update.remove(key),
+            (None, Some(value)) if !update.contains_key(OWNER) => {
+                _ = update.insert(key.into(), value.clone())
+            }
             _ => {}
         }
     }
@@ -195,6 +197,9 @@ mod tests {
             keep_omitted(&mut update, &metadata(&[(OPTION, "old"), ("gone", "1")]), &[OPTION]);
             assert_eq!(update, metadata(expected));
         }
+        let mut repeated_removal = metadata(&[(OPTION, "")]);
+        keep_omitted(&mut repeated_removal, &Metadata::new(), &[OPTION]);
+        assert_eq!(repeated_removal, Metadata::new());
     }
 
     #[test]

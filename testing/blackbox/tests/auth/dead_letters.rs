@@ -87,6 +87,21 @@ async fn create_and_update_need_the_right_to_publish_there() {
 }
 
 #[tokio::test]
+async fn an_update_that_omits_the_subject_cannot_send_other_messages_there() {
+    let (server, mut root) = server_with_stream().await;
+    assert_eq!(outcome(&mut root, CREATE, &body("dead.any")).await, Value::Null);
+    let mut user = JetStream::user(&server, "reader", "p").await;
+    for (field, value, expected) in
+        [("description", "new", Value::Null), ("filter_subject", "S", json!(20_001))]
+    {
+        let config = json!({"durable_name": "c", "ack_policy": "explicit", field: value});
+        let update = json!({"stream_name": "S", "config": config}).to_string();
+        assert_eq!(outcome(&mut user, CREATE, &update).await, expected, "{field}");
+        assert_eq!(stored_subject(&mut root).await, "dead.any");
+    }
+}
+
+#[tokio::test]
 async fn another_account_must_import_the_subject() {
     let (server, mut root) = server_with_stream().await;
     let create = "a.CONSUMER.DURABLE.CREATE.S.c";

@@ -70,11 +70,14 @@ impl ConsumerConfig {
 
     /// Gives this update the options of `present` that its request omits, and makes it remove those whose fields the
     /// request sets to `""` or `0`. Decoding has lost the difference between the two.
+    ///
+    /// With another filter, the dead-letter subject would get other messages. So the request must name it, because only
+    /// then is the permission to publish there checked.
     pub fn keep_omitted(&mut self, present: &Self, request: &[u8]) {
         for option in omitted(self, present) {
             if names_field(request, option.field()) {
                 self.metadata.insert(option.key().to_owned(), option.off());
-            } else {
+            } else if option != Extension::DeadLetterSubject || self.filters() == present.filters() {
                 // Every type reads its own text.
                 let _ = option.set(self, &option.value(present));
                 self.metadata.extend(
@@ -143,8 +146,8 @@ fn omitted(update: &ConsumerConfig, present: &ConsumerConfig) -> Vec<Extension> 
     options
 }
 
-/// Refuses an update that omits an option, which happens if that was added after [`ConsumerConfig::keep_omitted`]. Keeping
-/// it now would bypass the check of cycles.
+/// Refuses an update that omits an option which [`ConsumerConfig::keep_omitted`] has not kept, or which was added since.
+/// Keeping it now would bypass the checks of permissions and cycles.
 pub(super) fn check_omissions(update: &ConsumerConfig, present: &ConsumerConfig) -> Result<(), ApiError> {
     for option in unset(update, present) {
         // A value without effect would turn the option off.
