@@ -406,7 +406,8 @@ impl Consumer {
 
     /// Begins to apply a configuration in steps. Nothing changes before `finish_update`.
     pub fn begin_update(&self, config: Arc<ConsumerConfig>) -> Update {
-        let committed = Some(self.committed.state()).filter(|state| state.initial.is_some());
+        let committed = Some(self.committed.state())
+            .filter(|state| state.initial.is_some() || !self.config().fairness_key.is_empty());
         Update::new(self.config(), committed.unwrap_or_else(|| self.view().0), config)
     }
 

@@ -222,6 +222,20 @@ fn jobs_that_a_new_filter_excludes_stay_in_the_stream_undelivered() {
 }
 
 #[test]
+fn a_wider_filter_reaches_the_messages_between_the_waiting_jobs() {
+    for is_failed_over in [false, true] {
+        let narrow = ConsumerConfig { filter_subject: "a".into(), ..fair() };
+        let mut queue = Queue::new(&narrow, &[("a", 2), ("b", 600), ("a", 1), ("b", 1)]);
+        assert_eq!(queue.subjects(1), "a");
+        queue.apply(Entry::Update(fair().into()));
+        if is_failed_over {
+            queue.fail_over();
+        }
+        assert_eq!((queue.waiting(), queue.fetch(1000).len()), (603, 603));
+    }
+}
+
+#[test]
 fn more_keys_than_the_limit_wait_in_stream_order() {
     const KEYS: usize = 70_000;
     let mut queue = Queue::new(&ConsumerConfig { fairness_key: "subject".into(), ..fair() }, &[]);

@@ -295,7 +295,9 @@ impl WorkingCopy {
         self.deadlines.rebuild(&self.state, &definition.settings);
         let (old, new) = (&self.definition.settings, &definition.settings);
         // The two indexes divide the parked messages between them.
-        if (old.pending_per_key_max, &old.fairness) != (new.pending_per_key_max, &new.fairness) {
+        if (old.pending_per_key_max, &old.fairness) != (new.pending_per_key_max, &new.fairness)
+            || update.adds_jobs()
+        {
             (self.keys, self.fairness) = (Keys::default(), fair::new_index(new));
         } else if old.pending_max != new.pending_max {
             self.fairness.iter_mut().for_each(|own| own.set_retrying_max(new.pending_max));
