@@ -84,7 +84,9 @@ fn check_unprocessed(found: &mut Found<'_>, info: &StreamInfo, health: &StreamHe
                 "Its limits have removed {count} on a dead-letter subject. Replay them sooner, or raise the limits."
             ),
             false => {
-                format!("Its limits have removed {count} that no consumer reads. Create a consumer for them.")
+                format!(
+                    "Its limits have removed {count} while no consumer read their subject. Check that one exists now."
+                )
             }
         };
         found.add(if is_recent(removed, info.ts) { Critical } else { Info }, Kind::RemovedUnread, detail);

@@ -185,7 +185,8 @@ impl ReplicatedState {
         }
         self.remove_matching(env, filter, from..=u64::MAX, move |state, sequence, subject| {
             let is_unwanted = !state.is_needed(sequence, subject, except);
-            state.unprocessed.unwanted += u64::from(is_unwanted);
+            // After a change of the retention, these are the messages that all consumers have finished.
+            state.unprocessed.unwanted += u64::from(is_unwanted && except.is_some());
             is_unwanted
         })
     }

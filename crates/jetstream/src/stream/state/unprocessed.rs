@@ -49,6 +49,11 @@ impl ReplicatedState {
         {
             return;
         }
+        // The origin of a copy counts its own letters.
+        let is_copy = self.config().mirror.is_some() || !self.config().sources.is_empty();
+        if is_copy && !is_queue {
+            return;
+        }
         let is_letter = |subject| {
             str::from_utf8(subject).is_ok_and(|subject| subjects.iter().any(|own| own.contains(subject)))
         };
