@@ -102,7 +102,7 @@ fn scenario(seed: u64) -> (Scenario, String) {
             report_progress: true,
         },
         max_deliver: pick(random, &[None, Some(1), Some(3)]),
-        reports_jobs: seed % 5 != 0,
+        reports_jobs: !seed.is_multiple_of(5),
         ..Scenario::new(source)
     };
     for (fault, seconds_max) in [

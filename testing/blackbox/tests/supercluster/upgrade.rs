@@ -5,7 +5,8 @@
 //! super-clusters and staged streams existed. Commit c2b5ce5 wrote `cluster-protocol2.tar.gz` in the same way, before
 //! the catalogue recorded the runs of stores and a ranking of voters. Commit 08d23c8 wrote `cluster-version3.tar.gz`,
 //! before upgrades were finalized. Commit 43e1cb7 wrote `cluster-version4.tar.gz`, in which the stream `ALL` has also
-//! sourced the three messages.
+//! sourced the three messages. Commit 5fd58f9 wrote `cluster-version5.tar.gz`, whose ordered consumer `keyed` also has the first
+//! message in flight, and holds back the others.
 
 use std::path::Path;
 use std::process::Command;
@@ -144,6 +145,39 @@ async fn stores_of_version_4_get_no_newer_record_until_they_are_finalized() {
             }
         })
         .await;
+    }
+}
+
+#[tokio::test]
+async fn stores_of_version_5_keep_their_held_back_messages_and_take_a_fairness_key_once_finalized() {
+    let stores = unpack("cluster-version5.tar.gz");
+    let mut cluster = JetStreamCluster::plan(3).await;
+    for name in ["n0", "n1", "n2"] {
+        cluster.add(&myelin(), &config(stores.path(), name, "never")).await;
+    }
+    cluster.await_healthy().await;
+    await_upgrade(&cluster[0], 5, "held").await;
+    let mut keyed = cluster.api(0, "CONSUMER.INFO.ORDERS.keyed", &Value::Null).await;
+    assert_eq!(json!([keyed["num_ack_pending"], keyed["subjects_ack_pending"]["held_back"]]), json!([1, 2]));
+    keyed["config"]["fairness_key"] = json!("subject");
+    let (subject, update) =
+        ("CONSUMER.CREATE.ORDERS.keyed", json!({"stream_name": "ORDERS", "config": keyed["config"]}));
+    assert_refused(&cluster, subject, &update, "it needs cluster version 6, and 5 is active").await;
+
+    cluster.try_system_api(0, "META.UPGRADE.FINALIZE", &Value::Null).await.unwrap();
+    for server in cluster.servers() {
+        await_upgrade(server, LATEST, "finalized").await;
+    }
+    cluster.api(0, subject, &update).await;
+    assert_whole(&cluster).await;
+    let mut js = JetStream::connect(&cluster[0]).await;
+    for sequence in 1..=3 {
+        let job = recovers("the next job comes", async || {
+            js.fetch_wait("ORDERS", "keyed", 1).await.pop().ok_or_else(String::new)
+        })
+        .await;
+        assert_eq!(testkit::jetstream::delivery(&job).stream_sequence, sequence);
+        js.ack(&job).await;
     }
 }
 
