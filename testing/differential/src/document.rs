@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 use testkit::Message;
 
 /// Times and topology, and positions that servers may advance at different moments.
-const DROPPED_FIELDS: [&str; 19] = [
+const DROPPED_FIELDS: [&str; 20] = [
     "created",
     "ts",
     "time",
@@ -25,6 +25,7 @@ const DROPPED_FIELDS: [&str; 19] = [
     "did_create",
     "parallelism",
     "held_back",
+    "num_passed",
 ];
 /// Headers of which only the presence is compared.
 const OPAQUE_HEADERS: [&str; 6] = [
