@@ -47,15 +47,16 @@ pub fn of_consumer() -> [&'static str; Extension::ALL.len() + 1] {
     std::array::from_fn(|index| Extension::ALL.get(index).map_or(INTENDED_PROBLEMS, |own| own.key()))
 }
 
-/// Gives an update those of the `options` in `present` that it omits, and takes out those that it empties. The operator's
-/// updates declare everything, so they keep none.
+/// Gives an update those of the `options` in `present` that it omits, and takes out those that it empties.
+///
+/// It keeps none if the update's sender has seen them: the operator, or a client that returns the server's own keys because
+/// it has edited the metadata that it has read.
 pub fn keep_omitted(update: &mut Metadata, present: &Metadata, options: &[&str]) {
+    let has_seen_all = update.keys().any(|key| key == OWNER || key.starts_with("_nats."));
     for &key in options {
         match (update.get(key), present.get(key)) {
             (Some(given), value) if given.is_empty() && value != Some(given) => _ = update.remove(key),
-            (None, Some(value)) if !update.contains_key(OWNER) => {
-                _ = update.insert(key.into(), value.clone())
-            }
+            (None, Some(value)) if !has_seen_all => _ = update.insert(key.into(), value.clone()),
             _ => {}
         }
     }
@@ -183,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn an_omitted_option_stays_unless_the_operator_omits_it() {
+    fn an_omitted_option_stays_unless_its_sender_has_seen_it() {
         let metadata = |entries: &[(&str, &str)]| {
             Metadata::from_iter(entries.iter().map(|(key, value)| (key.to_string(), value.to_string())))
         };
@@ -192,6 +193,7 @@ mod tests {
             (&[(OPTION, "new")], &[(OPTION, "new")]),
             (&[(OPTION, "")], &[]),
             (&[(OWNER, "a")], &[(OWNER, "a")]),
+            (&[("_nats.ver", "2")], &[("_nats.ver", "2")]),
         ] {
             let mut update = metadata(update);
             keep_omitted(&mut update, &metadata(&[(OPTION, "old"), ("gone", "1")]), &[OPTION]);
