@@ -62,6 +62,10 @@ async fn lists_tell_what_each_would_be_asked_for(broker: Broker) {
         {
             assert!(queue.age >= earlier.age);
             queue.age = earlier.age;
+            if let (Some(running), Some(earlier)) = (&mut queue.running, earlier.running) {
+                assert!(running.longest >= earlier.longest);
+                running.longest = earlier.longest;
+            }
         }
         assert_eq!((listed.at, listed.sample), (first.at, single));
     }
