@@ -9,7 +9,7 @@ use api::Time;
 use api::duration::{Nanos, uptime_text};
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig, ConsumerInfo};
 use api::jetstream::health::Severity::{Critical, Info, Warning};
-use api::jetstream::health::{ConsumerHealth, Kind, Problem};
+use api::jetstream::health::{ConsumerHealth, Kind, Problem, Severity};
 use api::jetstream::jobs::Jobs;
 use api::jetstream::option_keys;
 
@@ -338,21 +338,26 @@ fn check_progress(
         // A message may wait for as long as the job before it may take.
         && wait > WAIT_MAX.max(config.ack_wait.duration())
     {
-        let (severity, trend) = match facts.waits.trend {
-            Trend::Draining(left) => (Info, format!(" The backlog drains in about {}.", uptime_text(left))),
-            Trend::Steady => (Info, " The wait does not grow.".into()),
-            Trend::Growing => (Warning, " The wait grows. Add workers, or set a deadline.".into()),
-            // Reading a stream's history is normal.
-            Trend::Unknown => {
-                (if facts.is_queue || facts.is_stuck(config) { Warning } else { Info }, String::new())
-            }
-        };
+        let (severity, trend) = judge_trend(facts, config);
         let (unfinished, wait) = (messages(backlog + unacked), uptime_text(wait));
         found.add(
             severity,
             Kind::FallingBehind,
             format!("{unfinished} unfinished, the oldest for {wait}.{trend}"),
         );
+    }
+}
+
+/// The severity of a long wait, and a sentence about its trend.
+fn judge_trend(facts: ConsumerFacts, config: &ConsumerConfig) -> (Severity, String) {
+    match facts.waits.trend {
+        Trend::Draining(left) => (Info, format!(" The backlog drains in about {}.", uptime_text(left))),
+        Trend::Steady => (Info, " The wait does not grow.".into()),
+        Trend::Growing => (Warning, " The wait grows. Add workers, or set a deadline.".into()),
+        // Reading a stream's history is normal.
+        Trend::Unknown => {
+            (if facts.is_queue || facts.is_stuck(config) { Warning } else { Info }, String::new())
+        }
     }
 }
 
