@@ -15,7 +15,7 @@ pub(super) enum Setting {
     Ephemeral,
     /// The cluster rebalances, and must end balanced.
     Rebalancing,
-    /// The servers begin at the previous cluster version. The engine's debug assertions catch a newer command or frame.
+    /// The servers begin one or two cluster versions back. The engine's debug assertions catch a newer command or frame.
     OldVersion,
     /// Servers have up to 16 shards instead of three.
     ManyShards,

@@ -1,6 +1,6 @@
-//! An upgrade from the previous cluster version, one server at a time, with rollbacks until it is finalized.
+//! An upgrade from an earlier cluster version, one server at a time, with rollbacks until it is finalized.
 //!
-//! Every server runs this build. One that is not upgraded offers only the previous version.
+//! Every server runs this build. One that is not upgraded offers only that version.
 
 use jetstream::ClusterVersion;
 
