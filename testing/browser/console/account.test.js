@@ -115,11 +115,9 @@ scenario('an incident: find the consumer, read the message that blocks it, repla
 
   worker.isFixed = true;
   await page.goBack();
-  await act(page, 'Give up');
-  await until(
-    'the dead letter is stored',
-    async () => (await api(client, 'CONSUMER.INFO.ORDERS.fulfilment')).dead_letters.stored === 1,
-  );
+  // A key press does not wait for the dialog, which keeps the focus, or for the cards above the link to go.
+  await (await act(page, 'Give up')).waitFor({ state: 'hidden' });
+  await see(page, '1 message sent to dead.orders');
   await page.getByRole('link', { name: 'Browse and replay' }).press('Enter');
   await page.getByRole('link', { name: '1', exact: true }).press('Enter');
   await see(page, 'Terminated: given up in the console');

@@ -157,8 +157,9 @@ pub(super) async fn fill(js: &mut JetStream, name: &str, storage: &str) {
         js.ack(message).await;
     }
     let some = js.fetch(name, "some", 6).await;
-    js.ack_with(&some[2], "-NAK").await;
-    js.ack_with(&some[3], "+TERM").await;
+    // nats-server handles acks beside other requests, so a snapshot could overtake an unconfirmed one.
+    js.request(jetstream::ack_subject(&some[2]), "", "-NAK").await;
+    js.request(jetstream::ack_subject(&some[3]), "", "+TERM").await;
     assert_eq!(js.fetch(name, "some", 1).await.len(), 1);
     js.fetch(name, "none", 4).await;
 }
