@@ -27,6 +27,13 @@ class Section:
     reference: str = "nats-server"
     # The page shows only the figures whose names match.
     figures: str = ""
+    # Cases that the run includes, but whose result stands in another section.
+    repeated: tuple[str, ...] = ()
+
+    @property
+    def is_single_round(self) -> bool:
+        """Whether each figure is one measurement, and not the median of three."""
+        return "--rounds 1 " in self.options
 
 
 FULL = Section(
@@ -44,34 +51,39 @@ LARGE = Section(
     figures=r"^[^:]+$|(device|consumer|half|failover): other ack p99|device: disk reads each|: elections$",
 )
 CORE = Section("Core NATS", "--cases core,access,edge --seconds 0.5 --connections 3000 --accounts 2000")
+JETSTREAM = Section(
+    "JetStream",
+    "--cases js-publish-1,js-publish-1-synced,js-publish-256,js-publish-4000,js-memory-4000,js-fetch,"
+    "js-ordered,js-push,js-work-queue,kv-put-256,kv-get-1,kv-get-256,kv-watch,r3-publish-1-synced,"
+    "r3-publish-256,r3-publish-4000,r3-fetch,r3-work-queue,r3-kv-put-256,r3-kv-get-256,r3-consumers-100 "
+    "--seconds 0.7 --messages 100000 --keys 30000",
+)
+WORKLOADS = Section(
+    "Workloads",
+    "--cases workloads --seconds 1 --messages 100000 --large-mib 384 --object-mib 128 "
+    "--paced-messages 1500 --events 400000 --entities 20000 --overwritten-keys 40000 --json-mib 100",
+    repeated=("deliver-16k",),
+)
+FAILOVER = Section(
+    "Failover, startup and idle objects",
+    "--cases r3-leader-killed,r3-leader-paused,r3-catch-up,r3-streams,js-streams,js-consumers,"
+    "js-subjects,js-start,js-start-killed --rounds 1 --seconds 1 --catch-up-mib 512 --r3-streams 300 "
+    "--streams 3000 --consumers 3000",
+)
+CLOUD = Section(
+    "Cloud volumes",
+    "--cases disk,latency-alone --volume-mib 2048 --seconds 2 --disk-mib 200 --large-mib 512 "
+    "--paced-messages 1500",
+)
 SECTIONS = [
     FULL,
     FULL_CLOUD,
     LARGE,
     CORE,
-    Section(
-        "JetStream",
-        "--cases js-publish-1,js-publish-1-synced,js-publish-256,js-publish-4000,js-memory-4000,js-fetch,"
-        "js-ordered,js-push,js-work-queue,kv-put-256,kv-get-1,kv-get-256,kv-watch,r3-publish-1-synced,"
-        "r3-publish-256,r3-publish-4000,r3-fetch,r3-work-queue,r3-kv-put-256,r3-kv-get-256,r3-consumers-100 "
-        "--seconds 0.7 --messages 100000 --keys 30000",
-    ),
-    Section(
-        "Workloads",
-        "--cases workloads --seconds 1 --messages 100000 --large-mib 384 --object-mib 128 "
-        "--paced-messages 1500 --events 400000 --entities 20000 --overwritten-keys 40000 --json-mib 100",
-    ),
-    Section(
-        "Failover, startup and idle objects",
-        "--cases r3-leader-killed,r3-leader-paused,r3-catch-up,r3-streams,js-streams,js-consumers,"
-        "js-subjects,js-start,js-start-killed --rounds 1 --seconds 1 --catch-up-mib 512 --r3-streams 300 "
-        "--streams 3000 --consumers 3000",
-    ),
-    Section(
-        "Cloud volumes",
-        "--cases disk,latency-alone --volume-mib 2048 --seconds 2 --disk-mib 200 --large-mib 512 "
-        "--paced-messages 1500",
-    ),
+    JETSTREAM,
+    WORKLOADS,
+    FAILOVER,
+    CLOUD,
     Section(
         "Cloud volumes, both syncing",
         "--cases write-1k-r3,write-32k-encrypted,write-32k-r3,latency-alone --volume-mib 2048 --always-sync "
@@ -85,8 +97,18 @@ SECTIONS = [
     Section("MQTT 5", "--cases mqtt5 --seconds 0.5 --connections 3000", "mosquitto"),
 ]
 
-# The README's table and the charts: label, section, case and figure.
+# The README's table: label, section, case and figure.
 HEADLINES = [
+    ("Core NATS, one subscriber, 128 bytes", CORE, "deliver-128", "rate"),
+    ("Publish to three replicas, 128 bytes, 256 in flight", JETSTREAM, "r3-publish-256", "rate"),
+    ("Work queue on three replicas, 32 workers, 256-byte jobs", WORKLOADS, "workers-32", "rate"),
+    ("Publish to one replica, 128 bytes, waiting for each ack", JETSTREAM, "js-publish-1", "rate"),
+    ("Eight publishers that wait, on a modelled cloud volume", CLOUD, "publishers-8-r1", "rate"),
+    ("Gap in acks when the leader is killed", FAILOVER, "r3-leader-killed", "longest ack gap"),
+    ("Gap in acks when the leader goes silent (SIGSTOP)", FAILOVER, "r3-leader-paused", "longest ack gap"),
+]
+# The bars of the charts, in the same form.
+BARS = [
     ("Core publish and deliver", CORE, "deliver-128", "rate"),
     ("The same with 16 KiB messages", CORE, "deliver-16k", "rate"),
     ("R1 publish, 1 in flight", FULL, "steady-r1-1", "rate"),
@@ -133,10 +155,10 @@ class Row:
         speedup = None
         if result["ratio"] is not None:
             ratio, spread = f"{result['ratio']:.2f}", f"{result['ratio_min']:.2f}-{result['ratio_max']:.2f}"
-            ours, reference = result["ours"], result["reference"]
-            if "CPU" not in result["figure"] and all(isinstance(x, float) and x for x in (ours, reference)):
+            values = result["ours"], result["reference"], result["ratio"]
+            if "CPU" not in result["figure"] and all(isinstance(x, float) and x for x in values):
                 power = {"per_second": 1, "bytes_per_second": 1, "ns": -1}.get(result["unit"])
-                speedup = power and (ours / reference) ** power
+                speedup = power and result["ratio"] ** power
         texts = result["ours_text"], result["reference_text"] or "-"
         return Row(result["case"], result["figure"], *texts, ratio, spread, speedup)
 
@@ -164,7 +186,7 @@ def slug(section: Section) -> str:
 
 def parse(section: Section, document: dict[str, Any]) -> list[Row]:
     """Returns the rows that the page shows."""
-    rows = map(Row.of, document["results"])
+    rows = (row for row in map(Row.of, document["results"]) if row.case not in section.repeated)
     return [row for row in rows if re.search(section.figures, row.figure) and not OMITTED.search(row.figure)]
 
 
@@ -186,10 +208,11 @@ def render_section(section: Section, rows: list[Row]) -> str:
                 lines[first][-1] = row.ratio
             else:
                 name = f"`{case}`" if len(lines) == first else ""
-                ratio = row.ratio if "--rounds 1" in section.options else f"{row.ratio} ({row.spread})"
+                ratio = row.ratio if section.is_single_round else f"{row.ratio} ({row.spread})"
                 lines.append([name, row.figure, row.ours, row.reference, ratio, "", ""])
     results = table(["Case", "Figure"], ["Myelin", section.reference, "Ratio", "CPU", "Memory"], lines)
-    return f"## {section.title}\n\n{results}\n\n```sh\nbench compare … {section.options}\n```"
+    rounds = "A single round." if section.is_single_round else "Medians of three rounds."
+    return f"## {section.title}\n\n{rounds}\n\n{results}\n\n```sh\nbench compare … {section.options}\n```"
 
 
 def render_slower(results: dict[Section, list[Row]]) -> str:
@@ -201,6 +224,21 @@ def render_slower(results: dict[Section, list[Row]]) -> str:
         if (row.speedup or 1) < SLOWER_BELOW
     ]
     return table(["Section", "Figure"], ["Myelin", "Other broker"], lines)
+
+
+def find(results: dict[Section, list[Row]], section: Section, case: str, figure: str) -> Row:
+    """Returns the row of one figure."""
+    return next(row for row in results[section] if (row.case, row.figure) == (case, figure))
+
+
+def render_headlines(results: dict[Section, list[Row]]) -> str:
+    """The README's table. Each case links to its section."""
+    lines = []
+    for label, section, case, figure in HEADLINES:
+        row, link = find(results, section, case, figure), f"[{label}](docs/benchmarks.md#{slug(section)})"
+        rounds = "Single round" if section.is_single_round else "Median of 3"
+        lines.append([link, rounds, row.ours, row.reference])
+    return table(["Case", "Taken from"], ["Myelin", "nats-server"], lines)
 
 
 def chart(title: str, rows: list[tuple[str, Row]]) -> str:
@@ -240,15 +278,11 @@ def main(directory: Path) -> None:
     reference = outputs[CORE]["reference"].split()[-1].lstrip("v")
     machine = outputs[CORE]["setup"].partition(", not pinned")[0]
     origin = f"Measured at commit {commit} against nats-server {reference}. Machine: {machine}."
-    headlines = [
-        (label, next(row for row in results[section] if (row.case, row.figure) == (case, figure)))
-        for label, section, case, figure in HEADLINES
-    ]
+    bars = [(label, find(results, section, case, figure)) for label, section, case, figure in BARS]
     for name, title, is_cloud in [("local", "Local disk", False), ("cloud", "Cloud volumes", True)]:
-        rows = [(label, row) for label, row in headlines if label.startswith(CLOUD_PREFIX) == is_cloud]
+        rows = [(label, row) for label, row in bars if label.startswith(CLOUD_PREFIX) == is_cloud]
         (ROOT / f"docs/images/speed-{name}.svg").write_text(chart(title, rows))
-    lines = [[label, row.ours, row.reference] for label, row in headlines]
-    replace_block("README.md", "results", f"{origin}\n\n{table(['Case'], ['Myelin', 'nats-server'], lines)}")
+    replace_block("README.md", "results", f"{origin}\n\n{render_headlines(results)}")
     replace_block("docs/benchmarks.md", "origin", origin)
     sections = [render_section(section, rows) for section, rows in results.items()]
     replace_block("docs/benchmarks.md", "results", "\n\n".join([render_slower(results), *sections]))
