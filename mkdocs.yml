@@ -139,7 +139,6 @@ nav:
       - replication.md
       - reference/storage.md
       - reference/histories.md
-      - reference/filters.md
       - decisions/README.md
       - testing.md
       - Contributing: repository/contributing.md
