@@ -5,7 +5,7 @@ use ::crd::{NatsUser, conditions};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::jetstream::{consumer, stream, until_ready};
+use crate::jetstream::{consumer, stream, until_gone, until_ready};
 use crate::replication::{assert_message_is_kept, publish, servers};
 use crate::support::shell::Shell;
 use crate::support::tools::helm4;
@@ -111,15 +111,17 @@ async fn a_rollback_or_reinstall_returns_the_resources_and_a_replacement_gets_th
         };
         let messages = async |name| person.js().stream(name).await.unwrap().unwrap().state.messages;
         helm(&upgrade("first")).await;
-        for (number, commands) in
+        for (number, [removal, restoration]) in
             [[upgrade(""), "rollback shop".to_owned()], ["uninstall shop".to_owned(), upgrade("first")]]
                 .into_iter()
                 .enumerate()
         {
             person.publish("orders").await;
-            for command in commands {
-                helm(&command).await;
-            }
+            helm(&removal).await;
+            // An upgrade does not wait for its deletions, and a rollback would not recreate a terminating resource.
+            until_gone::<Stream>(&world, "first").await;
+            until_gone::<Consumer>(&world, "first").await;
+            helm(&restoration).await;
             until_ready::<Stream>(&world, "first").await;
             until_ready::<Consumer>(&world, "first").await;
             assert_eq!(messages("first").await, if policy == "Retain" { number as u64 + 1 } else { 0 });
