@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the broker of an earlier release from this repository's history, once, and prints the path of the program.
 # That is the release before the last, or with --last, the last release.
-# With --kubernetes, builds its operator too, and prints a directory with both images (tag `previous`) and the charts.
+# With --kubernetes, builds the last release and its operator, and prints a directory with both images (tag `previous`) and the charts.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -9,7 +9,7 @@ release=43e1cb7
 kubernetes=
 case ${1:-} in
   --last) release=5fd58f9 ;;
-  --kubernetes) kubernetes=1 ;;
+  --kubernetes) release=5fd58f9 kubernetes=1 ;;
 esac
 target=${XDG_CACHE_HOME:-$HOME/.cache}/myelin/releases/$release
 mkdir -p "$target"

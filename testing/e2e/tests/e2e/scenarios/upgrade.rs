@@ -88,7 +88,7 @@ fn change_the_broker_too(cluster: &NatsCluster<'_>, load: &mut StreamLoad<'_>) -
     await_rollout(BROKER_IMAGE)?;
     wait::until("the upgrade waits for its finalization", READY_LIMIT, || {
         let upgrade = cluster.object()?["status"]["upgrade"].take();
-        ensure!(upgrade["state"] == "Pending" && upgrade["clusterVersion"] == 4, "{upgrade}");
+        ensure!(upgrade["state"] == "Pending" && upgrade["clusterVersion"] == 5, "{upgrade}");
         Ok(())
     })?;
     roll_back(cluster)?;
@@ -192,7 +192,7 @@ fn new_cluster_runs_the_old_image(beside: &NatsCluster<'_>) -> Result<()> {
     cluster.kubernetes.apply(cluster.namespace, &object)?;
     cluster.await_ready(3, READY_LIMIT)?;
     let upgrade = cluster.object()?["status"]["upgrade"].take();
-    ensure!(upgrade["state"] == "Finalized" && upgrade["clusterVersion"] == 4, "{upgrade}");
+    ensure!(upgrade["state"] == "Finalized" && upgrade["clusterVersion"] == 5, "{upgrade}");
     cluster
         .kubectl(&["delete", "natscluster", cluster.name, "--cascade=foreground", "--timeout=240s"])
         .map(drop)
