@@ -45,6 +45,9 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .status.message
+      name: Message
+      type: string
     - jsonPath: .status.cluster.leader
       name: Leader
       priority: 1
@@ -102,8 +105,11 @@ spec:
               ackWait:
                 default: 1ns
                 description: How long to wait for an ack before redelivering. The default of 1ns, inherited from NACK, means 30s.
-                pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
+                maxLength: 64
                 type: string
+                x-kubernetes-validations:
+                - message: write a duration with the units ns, us, ms, s, m, h, d or w, such as 30s, 1h30m or 7d
+                  rule: self.matches(r'^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$')
               adoptionPolicy:
                 default: Adopt
                 description: |-
@@ -117,8 +123,12 @@ spec:
               backoff:
                 description: Ack wait for each successive delivery. Overrides ackWait.
                 items:
-                  pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
+                  maxLength: 64
                   type: string
+                  x-kubernetes-validations:
+                  - message: write a duration with the units ns, us, ms, s, m, h, d or w, such as 30s, 1h30m or 7d
+                    rule: self.matches(r'^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$')
+                maxItems: 10000
                 type: array
               clusterRef:
                 description: NatsCluster to connect to. Alternative to servers and credentials.
@@ -144,8 +154,11 @@ spec:
                 type: object
               connectTimeout:
                 description: Connection timeout. Defaults to 5s.
-                pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
+                maxLength: 64
                 type: string
+                x-kubernetes-validations:
+                - message: write a duration with the units ns, us, ms, s, m, h, d or w, such as 30s, 1h30m or 7d
+                  rule: self.matches(r'^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$')
               creds:
                 default: ''
                 description: |-
@@ -161,9 +174,12 @@ spec:
                 description: |-
                   How long a message may wait for a worker, such as 30s or 26h. Health checks, alerts and NatsAutoscalers use
                   it. Requires Myelin servers.
+                maxLength: 64
                 nullable: true
-                pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
                 type: string
+                x-kubernetes-validations:
+                - message: write a duration with the units ns, us, ms, s, m, h, d or w, such as 30s, 1h30m or 7d
+                  rule: self.matches(r'^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$')
               deletionPolicy:
                 description: |-
                   Delete or Retain the stream or consumer when this resource is deleted. Defaults to the chart value
@@ -238,12 +254,18 @@ spec:
                 type: boolean
               heartbeatInterval:
                 description: Idle heartbeat interval of a push consumer.
-                pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
+                maxLength: 64
                 type: string
+                x-kubernetes-validations:
+                - message: write a duration with the units ns, us, ms, s, m, h, d or w, such as 30s, 1h30m or 7d
+                  rule: self.matches(r'^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$')
               inactiveThreshold:
                 description: Idle time after which the server deletes the consumer.
-                pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
+                maxLength: 64
                 type: string
+                x-kubernetes-validations:
+                - message: write a duration with the units ns, us, ms, s, m, h, d or w, such as 30s, 1h30m or 7d
+                  rule: self.matches(r'^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$')
               jsDomain:
                 description: JetStream domain to manage.
                 type: string
@@ -273,8 +295,11 @@ spec:
                 type: integer
               maxRequestExpires:
                 description: Maximum expiry of a pull request.
-                pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
+                maxLength: 64
                 type: string
+                x-kubernetes-validations:
+                - message: write a duration with the units ns, us, ms, s, m, h, d or w, such as 30s, 1h30m or 7d
+                  rule: self.matches(r'^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$')
               maxRequestMaxBytes:
                 description: Maximum bytes of a pull request.
                 format: int64
@@ -331,8 +356,11 @@ spec:
               pinnedTtl:
                 default: ''
                 description: How long an idle client stays pinned.
-                pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
+                maxLength: 64
                 type: string
+                x-kubernetes-validations:
+                - message: write a duration with the units ns, us, ms, s, m, h, d or w, such as 30s, 1h30m or 7d
+                  rule: self.matches(r'^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$')
               preservePosition:
                 default: true
                 description: With updateStrategy Recreate, resumes after the ack floor instead of starting over.
@@ -382,8 +410,11 @@ spec:
                 type: integer
               requestTimeout:
                 description: Timeout of JetStream API requests. Defaults to 10s.
-                pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
+                maxLength: 64
                 type: string
+                x-kubernetes-validations:
+                - message: write a duration with the units ns, us, ms, s, m, h, d or w, such as 30s, 1h30m or 7d
+                  rule: self.matches(r'^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$')
               sampleFreq:
                 description: Percentage of acks to report as metric events.
                 type: string
@@ -519,6 +550,9 @@ spec:
                 description: The last value of the annotation `myelin.dev/reconcile-at` that was acted on.
                 nullable: true
                 type: string
+              message:
+                description: What needs attention. Absent if nothing does.
+                type: string
               observedGeneration:
                 description: The generation that this status describes.
                 format: int64
@@ -634,7 +668,7 @@ spec:
         - message: 'name cannot change: restore it, or create a new Consumer'
           rule: (has(oldSelf.status) && !has(oldSelf.status.created) && !has(oldSelf.status.lastAppliedHash) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan))) || !has(oldSelf.spec.name) || (has(self.spec.name) && self.spec.name == oldSelf.spec.name)
         - message: 'deliverPolicy, ackPolicy, replayPolicy and memStorage cannot change in place: restore them, or set updateStrategy to Recreate'
-          rule: (has(oldSelf.status) && !has(oldSelf.status.created) && !has(oldSelf.status.lastAppliedHash) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan))) || (has(self.spec.updateStrategy) && self.spec.updateStrategy != 'InPlace') || ((!has(self.spec.deliverPolicy) || !has(oldSelf.spec.deliverPolicy) || self.spec.deliverPolicy == oldSelf.spec.deliverPolicy) && (!has(self.spec.ackPolicy) || !has(oldSelf.spec.ackPolicy) || self.spec.ackPolicy == oldSelf.spec.ackPolicy || (self.spec.ackPolicy.startsWith('flow') && oldSelf.spec.ackPolicy.startsWith('flow'))) && (!has(self.spec.replayPolicy) || !has(oldSelf.spec.replayPolicy) || self.spec.replayPolicy == oldSelf.spec.replayPolicy) && (!has(self.spec.memStorage) || !has(oldSelf.spec.memStorage) || self.spec.memStorage == oldSelf.spec.memStorage))
+          rule: (has(oldSelf.status) && !has(oldSelf.status.created) && !has(oldSelf.status.lastAppliedHash) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan))) || (has(oldSelf.status) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan)) && (!has(self.spec.updateStrategy) || self.spec.updateStrategy == 'InPlace')) || (has(self.spec.updateStrategy) && self.spec.updateStrategy != 'InPlace') || ((!has(self.spec.deliverPolicy) || !has(oldSelf.spec.deliverPolicy) || self.spec.deliverPolicy == oldSelf.spec.deliverPolicy) && (!has(self.spec.ackPolicy) || !has(oldSelf.spec.ackPolicy) || self.spec.ackPolicy == oldSelf.spec.ackPolicy || (self.spec.ackPolicy.startsWith('flow') && oldSelf.spec.ackPolicy.startsWith('flow'))) && (!has(self.spec.replayPolicy) || !has(oldSelf.spec.replayPolicy) || self.spec.replayPolicy == oldSelf.spec.replayPolicy) && (!has(self.spec.memStorage) || !has(oldSelf.spec.memStorage) || self.spec.memStorage == oldSelf.spec.memStorage))
     served: true
     storage: true
     subresources:

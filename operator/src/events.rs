@@ -41,6 +41,7 @@ const TRANSIENT: &[Reason] = &[
     Reason::StreamNotFound,
     Reason::MirrorLagging,
     Reason::OwnedByOther,
+    Reason::LikelyMistake,
 ];
 
 /// Builds an event, truncating its note if necessary.

@@ -41,6 +41,9 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .status.message
+      name: Message
+      type: string
     - jsonPath: .status.cluster.leader
       name: Leader
       priority: 1
@@ -123,8 +126,11 @@ spec:
                 type: boolean
               connectTimeout:
                 description: Connection timeout. Defaults to 5s.
-                pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
+                maxLength: 64
                 type: string
+                x-kubernetes-validations:
+                - message: write a duration with the units ns, us, ms, s, m, h, d or w, such as 30s, 1h30m or 7d
+                  rule: self.matches(r'^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$')
               creds:
                 default: ''
                 description: |-
@@ -174,8 +180,11 @@ spec:
                 x-kubernetes-int-or-string: true
               maxAge:
                 description: Alias of ttl.
-                pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
+                maxLength: 64
                 type: string
+                x-kubernetes-validations:
+                - message: write a duration with the units ns, us, ms, s, m, h, d or w, such as 30s, 1h30m or 7d
+                  rule: self.matches(r'^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$')
               maxBytes:
                 description: Maximum size of the bucket, in bytes or as a quantity such as 10Gi.
                 nullable: true
@@ -309,8 +318,11 @@ spec:
                 type: object
               requestTimeout:
                 description: Timeout of JetStream API requests. Defaults to 10s.
-                pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
+                maxLength: 64
                 type: string
+                x-kubernetes-validations:
+                - message: write a duration with the units ns, us, ms, s, m, h, d or w, such as 30s, 1h30m or 7d
+                  rule: self.matches(r'^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$')
               servers:
                 default: []
                 description: Server URLs, such as `nats://nats.my-namespace.svc:4222`.
@@ -397,8 +409,11 @@ spec:
                 type: boolean
               ttl:
                 description: Maximum age of a value. Unlimited if omitted.
-                pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
+                maxLength: 64
                 type: string
+                x-kubernetes-validations:
+                - message: write a duration with the units ns, us, ms, s, m, h, d or w, such as 30s, 1h30m or 7d
+                  rule: self.matches(r'^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$')
               updateStrategy:
                 default: InPlace
                 description: |-
@@ -521,6 +536,9 @@ spec:
               lastHandledReconcileAt:
                 description: The last value of the annotation `myelin.dev/reconcile-at` that was acted on.
                 nullable: true
+                type: string
+              message:
+                description: What needs attention. Absent if nothing does.
                 type: string
               mirror:
                 description: Progress of the mirror.
@@ -673,7 +691,7 @@ spec:
         - message: 'bucket cannot change: restore the old name, or create a new KeyValue'
           rule: (has(oldSelf.status) && !has(oldSelf.status.created) && !has(oldSelf.status.lastAppliedHash) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan))) || !has(oldSelf.spec.bucket) || (has(self.spec.bucket) && self.spec.bucket == oldSelf.spec.bucket)
         - message: 'storage cannot change in place: restore it, or set updateStrategy to Recreate, which loses the values'
-          rule: (has(oldSelf.status) && !has(oldSelf.status.created) && !has(oldSelf.status.lastAppliedHash) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan))) || (has(self.spec.updateStrategy) && self.spec.updateStrategy != 'InPlace') || !has(self.spec.storage) || !has(oldSelf.spec.storage) || self.spec.storage == oldSelf.spec.storage
+          rule: (has(oldSelf.status) && !has(oldSelf.status.created) && !has(oldSelf.status.lastAppliedHash) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan))) || (has(oldSelf.status) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan)) && (!has(self.spec.updateStrategy) || self.spec.updateStrategy == 'InPlace')) || (has(self.spec.updateStrategy) && self.spec.updateStrategy != 'InPlace') || !has(self.spec.storage) || !has(oldSelf.spec.storage) || self.spec.storage == oldSelf.spec.storage
     served: true
     storage: true
     subresources:

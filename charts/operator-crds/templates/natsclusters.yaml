@@ -684,11 +684,11 @@ spec:
                               nullable: true
                               type: integer
                             maxFile:
-                              description: Maximum total size of file streams.
+                              description: Maximum total size of file streams. Every replica counts.
                               nullable: true
                               x-kubernetes-int-or-string: true
                             maxMemory:
-                              description: Maximum total size of memory streams.
+                              description: Maximum total size of memory streams. Every replica counts.
                               nullable: true
                               x-kubernetes-int-or-string: true
                             maxStreams:
@@ -4620,10 +4620,6 @@ spec:
               rule: '!has(self.clients.noAuthUser) || self.auth.allowAnonymous'
             - message: 'storage cannot change between volume and ephemeral while JetStream is configured, because messages would be lost: remove jetstream first, or create a new NatsCluster'
               rule: '!has(oldSelf.jetstream) || !has(self.jetstream) || has(self.storage.ephemeral) == has(oldSelf.storage.ephemeral)'
-            - message: 'a volume cannot shrink: set storage.volume.size to the old size or more (10Gi when it was unset)'
-              rule: '!has(oldSelf.jetstream) || !has(self.jetstream) || has(self.storage.ephemeral) || has(oldSelf.storage.ephemeral) || (!has(self.storage.volume) ? quantity(''10Gi'') : type(self.storage.volume.size) == int ? quantity(''0'').add(int(self.storage.volume.size)) : quantity(self.storage.volume.size)).compareTo(!has(oldSelf.storage.volume) ? quantity(''10Gi'') : type(oldSelf.storage.volume.size) == int ? quantity(''0'').add(int(oldSelf.storage.volume.size)) : quantity(oldSelf.storage.volume.size)) >= 0'
-            - message: 'jetstream.encryption cannot be removed, because the stored data would become unreadable: restore it'
-              rule: '!has(oldSelf.jetstream) || !has(oldSelf.jetstream.encryption) || !has(self.jetstream) || has(self.jetstream.encryption)'
           status:
             default:
               observedGeneration: -1
@@ -4882,6 +4878,10 @@ spec:
                     description: Hash of the last configuration that every server confirmed.
                     nullable: true
                     type: string
+                  encrypted:
+                    description: Whether a configuration with jetstream.encryption has ever been written.
+                    nullable: true
+                    type: boolean
                   hash:
                     description: Hash of the configuration that servers should run.
                     type: string
@@ -5308,6 +5308,7 @@ spec:
                   properties:
                     capacity:
                       description: Actual size.
+                      maxLength: 64
                       nullable: true
                       type: string
                     claim:
@@ -5350,6 +5351,7 @@ spec:
                       type: string
                     requested:
                       description: Requested size.
+                      maxLength: 64
                       type: string
                     state:
                       description: '`Bound`, `Pending`, `Resizing`, `FileSystemPending` or `Lost`.'
@@ -5395,6 +5397,10 @@ spec:
           rule: '!has(oldSelf.status) || !has(oldSelf.status.metaGroup) || (has(self.spec.serverNamePrefix) ? self.spec.serverNamePrefix : '''') == (has(oldSelf.spec.serverNamePrefix) ? oldSelf.spec.serverNamePrefix : '''')'
         - message: 'jetstream.domain cannot change in a cluster with a gateway or a leafnode remote for the system account, because it would leave their meta group: restore the old value'
           rule: '!has(oldSelf.status) || !has(oldSelf.status.metaGroup) || !has(self.spec.jetstream) || !has(oldSelf.spec.jetstream) || (has(self.spec.jetstream.domain) ? self.spec.jetstream.domain : '''') == (has(oldSelf.spec.jetstream.domain) ? oldSelf.spec.jetstream.domain : '''') || !(has(oldSelf.spec.gateway) || has(oldSelf.spec.leafnodes) && has(oldSelf.spec.leafnodes.remotes) && oldSelf.spec.leafnodes.remotes.exists(r, has(r.account) && r.account == oldSelf.spec.auth.systemAccount))'
+        - message: 'a volume cannot shrink: set storage.volume.size to the size of the PVCs or more (10Gi when it is unset)'
+          rule: '!has(oldSelf.spec.jetstream) || !has(self.spec.jetstream) || has(self.spec.storage.ephemeral) || has(oldSelf.spec.storage.ephemeral) || !has(oldSelf.status) || !has(oldSelf.status.volumes) || (!has(self.spec.storage.volume) ? quantity(''10Gi'') : type(self.spec.storage.volume.size) == int ? quantity(''0'').add(int(self.spec.storage.volume.size)) : quantity(self.spec.storage.volume.size)).compareTo((!has(oldSelf.spec.storage.volume) ? quantity(''10Gi'') : type(oldSelf.spec.storage.volume.size) == int ? quantity(''0'').add(int(oldSelf.spec.storage.volume.size)) : quantity(oldSelf.spec.storage.volume.size))) >= 0 || !oldSelf.status.volumes.exists(v, has(v.requested) && has(v.capacity) && (!has(self.spec.storage.volume) ? quantity(''10Gi'') : type(self.spec.storage.volume.size) == int ? quantity(''0'').add(int(self.spec.storage.volume.size)) : quantity(self.spec.storage.volume.size)).isLessThan(quantity(v.requested)) && (!has(self.spec.storage.volume) ? quantity(''10Gi'') : type(self.spec.storage.volume.size) == int ? quantity(''0'').add(int(self.spec.storage.volume.size)) : quantity(self.spec.storage.volume.size)).isLessThan(quantity(v.capacity)))'
+        - message: 'jetstream.encryption cannot be removed, because the stored data would become unreadable: restore it'
+          rule: '!has(oldSelf.spec.jetstream) || !has(oldSelf.spec.jetstream.encryption) || !has(self.spec.jetstream) || has(self.spec.jetstream.encryption) || has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == ''Stalled'' && c.status == ''True'') && (!has(oldSelf.status.config) || has(oldSelf.status.config.encrypted) && !oldSelf.status.config.encrypted)'
         - message: 'choose a metadata.name of at most 40 lower-case letters, digits and dashes that starts with a letter: Services and pods are named after it'
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$') && size(self.metadata.name) <= 40
     served: true

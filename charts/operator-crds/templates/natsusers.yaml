@@ -51,7 +51,7 @@ spec:
               accountRef:
                 description: |-
                   The NatsAccount. In another namespace, it and its cluster must list this namespace in allowedNamespaces.
-                  Immutable.
+                  Immutable once the user is configured.
                 properties:
                   name:
                     description: Name of the resource.
@@ -71,7 +71,7 @@ spec:
                 default: Password
                 description: |-
                   How the user logs in: with a generated Password, a generated NKey, or the token of a ServiceAccount.
-                  Immutable.
+                  Immutable once the user is configured.
                 enum:
                 - Password
                 - NKey
@@ -161,7 +161,7 @@ spec:
                     type: object
                 type: object
               publicKey:
-                description: 'With auth NKey: an existing public NKey to admit instead of a generated one. Immutable.'
+                description: 'With auth NKey: an existing public NKey to admit instead of a generated one. Immutable once the user is configured.'
                 maxLength: 56
                 nullable: true
                 pattern: ^U[A-Z2-7]{55}$
@@ -204,7 +204,7 @@ spec:
               secretName:
                 description: |-
                   Name of the generated Secret. Defaults to `<name>-nats`. A user with a ServiceAccount or a publicKey
-                  gets one, with only the URL and the CA, if this is set. Immutable.
+                  gets one, with only the URL and the CA, if this is set. Immutable once the user is configured.
                 maxLength: 253
                 minLength: 1
                 nullable: true
@@ -221,16 +221,10 @@ spec:
             - accountRef
             type: object
             x-kubernetes-validations:
-            - message: 'accountRef and auth cannot change: create another NatsUser'
-              rule: self.accountRef == oldSelf.accountRef && self.auth == oldSelf.auth
-            - message: 'secretName cannot change: create another NatsUser'
-              rule: has(self.secretName) == has(oldSelf.secretName) && (!has(self.secretName) || self.secretName == oldSelf.secretName)
             - message: 'auth: ServiceAccount and serviceAccountName go together: set both or neither'
               rule: (self.auth == 'ServiceAccount') == has(self.serviceAccountName)
             - message: 'publicKey needs auth: NKey, and cannot be rotated by the operator: set auth, and remove rotation'
               rule: '!has(self.publicKey) || (self.auth == ''NKey'' && !has(self.rotation))'
-            - message: 'publicKey cannot change: create another NatsUser'
-              rule: has(self.publicKey) == has(oldSelf.publicKey) && (!has(self.publicKey) || self.publicKey == oldSelf.publicKey)
             - message: 'Kubernetes rotates ServiceAccount tokens itself: remove rotation'
               rule: self.auth != 'ServiceAccount' || !has(self.rotation)
           status:
@@ -339,6 +333,12 @@ spec:
         x-kubernetes-validations:
         - message: 'choose a metadata.name of at most 63 lower-case letters, digits and dashes: the NATS user is named after it'
           rule: self.metadata.name.matches('^[a-z0-9-]{1,63}$')
+        - message: 'accountRef and auth cannot change: create another NatsUser'
+          rule: (has(oldSelf.status) && has(oldSelf.status.conditions) && !has(oldSelf.status.acceptedSpec) && !(has(oldSelf.status.credentials) && has(oldSelf.status.credentials.current))) || self.spec.accountRef == oldSelf.spec.accountRef && self.spec.auth == oldSelf.spec.auth
+        - message: 'secretName cannot change: create another NatsUser'
+          rule: (has(oldSelf.status) && has(oldSelf.status.conditions) && !has(oldSelf.status.acceptedSpec) && !(has(oldSelf.status.credentials) && has(oldSelf.status.credentials.current))) || has(self.spec.secretName) == has(oldSelf.spec.secretName) && (!has(self.spec.secretName) || self.spec.secretName == oldSelf.spec.secretName)
+        - message: 'publicKey cannot change: create another NatsUser'
+          rule: (has(oldSelf.status) && has(oldSelf.status.conditions) && !has(oldSelf.status.acceptedSpec) && !(has(oldSelf.status.credentials) && has(oldSelf.status.credentials.current))) || has(self.spec.publicKey) == has(oldSelf.spec.publicKey) && (!has(self.spec.publicKey) || self.spec.publicKey == oldSelf.spec.publicKey)
     served: true
     storage: true
     subresources:

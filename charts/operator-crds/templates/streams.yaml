@@ -45,6 +45,9 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .status.message
+      name: Message
+      type: string
     - jsonPath: .status.state.consumers
       name: Consumers
       priority: 1
@@ -175,16 +178,22 @@ spec:
                 type: string
               connectTimeout:
                 description: Connection timeout. Defaults to 5s.
-                pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
+                maxLength: 64
                 type: string
+                x-kubernetes-validations:
+                - message: write a duration with the units ns, us, ms, s, m, h, d or w, such as 30s, 1h30m or 7d
+                  rule: self.matches(r'^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$')
               consumerLimits:
                 description: Defaults and limits for the stream's consumers.
                 nullable: true
                 properties:
                   inactiveThreshold:
                     description: Maximum idle time before a consumer is deleted.
-                    pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
+                    maxLength: 64
                     type: string
+                    x-kubernetes-validations:
+                    - message: write a duration with the units ns, us, ms, s, m, h, d or w, such as 30s, 1h30m or 7d
+                      rule: self.matches(r'^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$')
                   maxAckPending:
                     description: Maximum number of unacknowledged messages per consumer.
                     format: int64
@@ -247,8 +256,11 @@ spec:
                 type: string
               duplicateWindow:
                 description: How long message ids are kept for deduplication. Defaults to 2m, or maxAge if that is shorter.
-                pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
+                maxLength: 64
                 type: string
+                x-kubernetes-validations:
+                - message: write a duration with the units ns, us, ms, s, m, h, d or w, such as 30s, 1h30m or 7d
+                  rule: self.matches(r'^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$')
               firstSequence:
                 default: 0
                 description: Sequence of the first message. Applies only at creation.
@@ -260,8 +272,11 @@ spec:
               maxAge:
                 default: ''
                 description: Maximum age of a message. Unlimited if empty.
-                pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
+                maxLength: 64
                 type: string
+                x-kubernetes-validations:
+                - message: write a duration with the units ns, us, ms, s, m, h, d or w, such as 30s, 1h30m or 7d
+                  rule: self.matches(r'^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$')
               maxBytes:
                 default: -1
                 description: Maximum size, in bytes or as a quantity such as 10Gi. -1 is unlimited.
@@ -430,8 +445,11 @@ spec:
                 type: object
               requestTimeout:
                 description: Timeout of JetStream API requests. Defaults to 10s.
-                pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
+                maxLength: 64
                 type: string
+                x-kubernetes-validations:
+                - message: write a duration with the units ns, us, ms, s, m, h, d or w, such as 30s, 1h30m or 7d
+                  rule: self.matches(r'^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$')
               retention:
                 default: limits
                 description: |-
@@ -515,8 +533,11 @@ spec:
               subjectDeleteMarkerTtl:
                 default: ''
                 description: How long a delete marker remains after the last message of a subject expires.
-                pattern: ^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$
+                maxLength: 64
                 type: string
+                x-kubernetes-validations:
+                - message: write a duration with the units ns, us, ms, s, m, h, d or w, such as 30s, 1h30m or 7d
+                  rule: self.matches(r'^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$')
               subjectTransform:
                 description: Rewrites subjects before messages are stored.
                 nullable: true
@@ -676,6 +697,9 @@ spec:
                 description: The last value of the annotation `myelin.dev/reconcile-at` that was acted on.
                 nullable: true
                 type: string
+              message:
+                description: What needs attention. Absent if nothing does.
+                type: string
               mirror:
                 description: Progress of the mirror.
                 nullable: true
@@ -827,9 +851,9 @@ spec:
         - message: 'name cannot change: restore the old name, or create a new Stream'
           rule: (has(oldSelf.status) && !has(oldSelf.status.created) && !has(oldSelf.status.lastAppliedHash) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan))) || !has(oldSelf.spec.name) || (has(self.spec.name) && self.spec.name == oldSelf.spec.name)
         - message: 'a sealed stream cannot be unsealed: restore sealed, or create a new Stream'
-          rule: (has(oldSelf.status) && !has(oldSelf.status.created) && !has(oldSelf.status.lastAppliedHash) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan))) || !has(oldSelf.spec.sealed) || !oldSelf.spec.sealed || (has(self.spec.sealed) && self.spec.sealed)
+          rule: (has(oldSelf.status) && !has(oldSelf.status.created) && !has(oldSelf.status.lastAppliedHash) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan))) || (has(oldSelf.status) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan)) && (!has(self.spec.updateStrategy) || self.spec.updateStrategy == 'InPlace')) || !has(oldSelf.spec.sealed) || !oldSelf.spec.sealed || (has(self.spec.sealed) && self.spec.sealed)
         - message: 'storage cannot change in place: restore it, or set updateStrategy to Recreate, which loses the messages'
-          rule: (has(oldSelf.status) && !has(oldSelf.status.created) && !has(oldSelf.status.lastAppliedHash) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan))) || (has(self.spec.updateStrategy) && self.spec.updateStrategy != 'InPlace') || !has(self.spec.storage) || !has(oldSelf.spec.storage) || self.spec.storage == oldSelf.spec.storage
+          rule: (has(oldSelf.status) && !has(oldSelf.status.created) && !has(oldSelf.status.lastAppliedHash) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan))) || (has(oldSelf.status) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan)) && (!has(self.spec.updateStrategy) || self.spec.updateStrategy == 'InPlace')) || (has(self.spec.updateStrategy) && self.spec.updateStrategy != 'InPlace') || !has(self.spec.storage) || !has(oldSelf.spec.storage) || self.spec.storage == oldSelf.spec.storage
     served: true
     storage: true
     subresources:

@@ -105,6 +105,8 @@ pub mod annotation {
     pub const CREDENTIALS: &str = "myelin.dev/credentials";
     /// On unbound PVCs: the storage class that the NatsCluster named.
     pub const STORAGE_CLASS: &str = "myelin.dev/storage-class";
+    /// On unbound PVCs: the size that the NatsCluster named.
+    pub const STORAGE_SIZE: &str = "myelin.dev/storage-size";
     /// Which operator instance owns the object.
     pub const CONTROLLER_CLASS: &str = "myelin.dev/controller-class";
     /// On the configuration Secret and on pods: hash of the whole configuration.

@@ -34,22 +34,23 @@ pub const FINALIZER: &str = "myelin.dev/account";
     printcolumn(name = "Status", type_ = "string", json_path = r#".status.conditions[?(@.type=="Ready")].reason"#),
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.clusterRef.name"),
     printcolumn(name = "Account", type_ = "string", json_path = ".status.accountName"),
+    printcolumn(name = "File %", type_ = "integer", json_path = ".status.quotaUse.filePercent"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    printcolumn(name = "Memory %", type_ = "integer", json_path = ".status.quotaUse.memoryPercent", priority = 1),
     validation = Rule::new("self.metadata.name.matches('^[a-z0-9-]{1,63}$')")
-        .message("choose a metadata.name of at most 63 lower-case letters, digits and dashes: the NATS account is named after it")
-)]
-#[serde(rename_all = "camelCase")]
-#[x_kube(
-    validation = Rule::new("self.clusterRef == oldSelf.clusterRef")
+        .message("choose a metadata.name of at most 63 lower-case letters, digits and dashes: the NATS account is named after it"),
+    validation = once_accepted("self.spec.clusterRef == oldSelf.spec.clusterRef")
         .message("clusterRef cannot change, because the streams would stay behind: create another NatsAccount"),
-    validation = Rule::new("has(self.accountName) == has(oldSelf.accountName) && (!has(self.accountName) || self.accountName == oldSelf.accountName)")
+    validation = once_accepted("has(self.spec.accountName) == has(oldSelf.spec.accountName) && (!has(self.spec.accountName) || self.spec.accountName == oldSelf.spec.accountName)")
         .message("accountName cannot change, because streams are stored under it: create another NatsAccount")
 )]
+#[serde(rename_all = "camelCase")]
 pub struct NatsAccountSpec {
-    /// The NatsCluster. In another namespace, it must list this namespace in allowedNamespaces. Immutable.
+    /// The NatsCluster. In another namespace, it must list this namespace in allowedNamespaces. Immutable
+    /// once the cluster has accepted the account.
     pub cluster_ref: Reference,
     /// Name of the account in NATS. Defaults to `<namespace>_<name>`. Outside the cluster's namespace it must
-    /// start with `<namespace>_`. Immutable.
+    /// start with `<namespace>_`. Immutable once the cluster has accepted the account.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 128), regex(pattern = r"^[A-Za-z0-9_-]+$"))]
     pub account_name: Option<String>,
@@ -247,6 +248,31 @@ pub struct NatsAccountStatus {
     /// Hash of the account's configuration when the servers last confirmed it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied_hash: Option<String>,
+    /// Whether a cluster has ever accepted the account, so that it may have streams.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_accepted: bool,
+    /// The use of its storage quotas. Absent without a quota.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota_use: Option<QuotaUse>,
+}
+
+/// The stored bytes of all replicas, as a share of the account's limits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct QuotaUse {
+    /// Percent of jetstream.maxFile.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file_percent: Option<i64>,
+    /// Percent of jetstream.maxMemory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_percent: Option<i64>,
+}
+
+/// A transition rule that is waived while the status shows that no cluster has ever accepted the account.
+fn once_accepted(rule: &str) -> kube::core::Rule {
+    let is_new = "has(oldSelf.status) && has(oldSelf.status.conditions) && !has(oldSelf.status.acceptedSpec) \
+                  && !has(oldSelf.status.wasAccepted)";
+    kube::core::Rule::new(format!("({is_new}) || {rule}"))
 }
 
 impl NatsAccount {

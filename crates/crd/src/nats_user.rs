@@ -33,32 +33,32 @@ pub const USER_LABEL: &str = "myelin.dev/user";
     printcolumn(name = "Secret", type_ = "string", json_path = ".status.secretName"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("self.metadata.name.matches('^[a-z0-9-]{1,63}$')")
-        .message("choose a metadata.name of at most 63 lower-case letters, digits and dashes: the NATS user is named after it")
+        .message("choose a metadata.name of at most 63 lower-case letters, digits and dashes: the NATS user is named after it"),
+    validation = once_accepted("self.spec.accountRef == oldSelf.spec.accountRef && self.spec.auth == oldSelf.spec.auth")
+        .message("accountRef and auth cannot change: create another NatsUser"),
+    validation = once_accepted("has(self.spec.secretName) == has(oldSelf.spec.secretName) && (!has(self.spec.secretName) || self.spec.secretName == oldSelf.spec.secretName)")
+        .message("secretName cannot change: create another NatsUser"),
+    validation = once_accepted("has(self.spec.publicKey) == has(oldSelf.spec.publicKey) && (!has(self.spec.publicKey) || self.spec.publicKey == oldSelf.spec.publicKey)")
+        .message("publicKey cannot change: create another NatsUser")
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("self.accountRef == oldSelf.accountRef && self.auth == oldSelf.auth")
-        .message("accountRef and auth cannot change: create another NatsUser"),
-    validation = Rule::new("has(self.secretName) == has(oldSelf.secretName) && (!has(self.secretName) || self.secretName == oldSelf.secretName)")
-        .message("secretName cannot change: create another NatsUser"),
     validation = Rule::new("(self.auth == 'ServiceAccount') == has(self.serviceAccountName)")
         .message("auth: ServiceAccount and serviceAccountName go together: set both or neither"),
     validation = Rule::new("!has(self.publicKey) || (self.auth == 'NKey' && !has(self.rotation))")
         .message("publicKey needs auth: NKey, and cannot be rotated by the operator: set auth, and remove rotation"),
-    validation = Rule::new("has(self.publicKey) == has(oldSelf.publicKey) && (!has(self.publicKey) || self.publicKey == oldSelf.publicKey)")
-        .message("publicKey cannot change: create another NatsUser"),
     validation = Rule::new("self.auth != 'ServiceAccount' || !has(self.rotation)")
         .message("Kubernetes rotates ServiceAccount tokens itself: remove rotation")
 )]
 pub struct NatsUserSpec {
     /// The NatsAccount. In another namespace, it and its cluster must list this namespace in allowedNamespaces.
-    /// Immutable.
+    /// Immutable once the user is configured.
     pub account_ref: Reference,
     /// How the user logs in: with a generated Password, a generated NKey, or the token of a ServiceAccount.
-    /// Immutable.
+    /// Immutable once the user is configured.
     #[serde(default)]
     pub auth: AuthType,
-    /// With auth NKey: an existing public NKey to admit instead of a generated one. Immutable.
+    /// With auth NKey: an existing public NKey to admit instead of a generated one. Immutable once the user is configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 56), regex(pattern = r"^U[A-Z2-7]{55}$"))]
     pub public_key: Option<String>,
@@ -67,7 +67,7 @@ pub struct NatsUserSpec {
     #[schemars(length(min = 1, max = 253), regex(pattern = r"^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$"))]
     pub service_account_name: Option<String>,
     /// Name of the generated Secret. Defaults to `<name>-nats`. A user with a ServiceAccount or a publicKey
-    /// gets one, with only the URL and the CA, if this is set. Immutable.
+    /// gets one, with only the URL and the CA, if this is set. Immutable once the user is configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = r"^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$"))]
     pub secret_name: Option<String>,
@@ -142,6 +142,13 @@ pub struct NatsUserStatus {
     /// Hash of the user's configuration when the servers last confirmed it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied_hash: Option<String>,
+}
+
+/// A transition rule that is waived while the status shows that the user is not configured, and has no credentials.
+fn once_accepted(rule: &str) -> kube::core::Rule {
+    let is_new = "has(oldSelf.status) && has(oldSelf.status.conditions) && !has(oldSelf.status.acceptedSpec) \
+                  && !(has(oldSelf.status.credentials) && has(oldSelf.status.credentials.current))";
+    kube::core::Rule::new(format!("({is_new}) || {rule}"))
 }
 
 /// The ids of a user's credentials. An id is not secret.

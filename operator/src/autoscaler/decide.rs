@@ -9,7 +9,7 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use super::memory::Memory;
 use super::plan::{Direction, Limits, Plan};
-use crate::sources::estimator::Obstacle;
+use crate::sources::estimator::{Obstacle, Size};
 use crate::sources::need::{self, Need, Reading, Track};
 use crate::sources::running::Running;
 
@@ -36,12 +36,12 @@ pub enum Absence {
 }
 
 impl Known {
-    /// The result for a reading, at the current `replicas`.
-    pub fn of(source: &Source, track: &mut Track, reading: &Reading, replicas: i32) -> Self {
+    /// The result for a reading.
+    pub fn of(source: &Source, track: &mut Track, reading: &Reading, size: Size) -> Self {
         let needs_more = || format!("{}: a rate needs two polls", source.describe());
         let gap = reading.gap.as_ref().map(|gap| format!("{}: {gap}", source.describe()));
         let gap = gap.or_else(|| track.has_gap().then(needs_more));
-        match (need::need(source, track, reading, replicas), gap) {
+        match (need::need(source, track, reading, size), gap) {
             (Some(need), None) => Self::Need(need),
             (Some(need), Some(gap)) => Self::Partial(need, gap),
             (None, gap) => Self::Unknown(Absence::Expected, gap.unwrap_or_else(needs_more)),

@@ -207,7 +207,7 @@ fn a_partial_reading_scales_up_and_never_down() {
             let published = [("server".to_owned(), count)].into();
             let sample = Sample::Group { members: Default::default(), slow: Default::default(), published };
             let reading = Reading { at: at(polls.second), sample, gap: is_partial.then(String::new) };
-            let known = Known::of(&spec.sources[0], &mut track, &reading, polls.replicas);
+            let known = Known::of(&spec.sources[0], &mut track, &reading, Size::of(polls.replicas));
             polls.poll(&[known]).desired
         };
         assert_eq!(
@@ -233,7 +233,7 @@ fn an_instance_that_misses_a_poll_causes_no_scale_down() {
         let instances = (0..answers).map(|id| (id.to_string(), (polls.second, 0))).collect();
         let reading =
             Reading::new(at(polls.second), Sample::Service { instances, published: Default::default() });
-        let known = Known::of(&spec.sources[0], &mut track, &reading, polls.replicas);
+        let known = Known::of(&spec.sources[0], &mut track, &reading, Size::of(polls.replicas));
         polls.poll(&[known]).desired
     };
     assert_eq!([3, 3, 1, 3, 3, 2, 2].map(poll), [3, 3, 3, 3, 3, 3, 2], "one that stays away has no load");
@@ -276,7 +276,7 @@ fn no_measure_scales_below_the_workers_that_have_a_job() {
                 },
             };
             let reading = Reading::new(at(polls.second), sample);
-            let known = Known::of(&spec.sources[0], &mut track, &reading, polls.replicas);
+            let known = Known::of(&spec.sources[0], &mut track, &reading, Size::of(polls.replicas));
             polls.poll(&[known])
         };
         // Forty short jobs, and then three long ones.
@@ -478,7 +478,7 @@ fn simulate(seed: u64, polls: i64) -> (NatsAutoscalerSpec, Vec<(Seen, bool)>) {
             blind -= 1;
             unknown()
         } else {
-            need::need(&source, &mut track, &reading, replicas).map_or_else(unknown, Known::Need)
+            need::need(&source, &mut track, &reading, Size::of(replicas)).map_or_else(unknown, Known::Need)
         };
         let is_known = matches!(known, Known::Need(_));
         let decision = decide(&plan, at(second), replicas, &[known], &mut memory);
@@ -581,7 +581,7 @@ fn steady_traffic_ends_in_a_steady_number() {
         let mut changes = Vec::new();
         for poll in 0..1400_i64 {
             let reading = traffic.pass(replicas, poll * POLL);
-            let known = need::need(&spec.sources[0], &mut track, &reading, replicas)
+            let known = need::need(&spec.sources[0], &mut track, &reading, Size::of(replicas))
                 .map_or_else(unknown, Known::Need);
             let decision = decide(&plan, at(poll * POLL), replicas, &[known], &mut memory);
             if decision.desired != replicas {

@@ -140,6 +140,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::sources::estimator::Size;
     use crate::sources::need::{self, Counts, Published, Reading, Sample, SlowMembers};
 
     fn sources(entries: &[Value]) -> Vec<Source> {
@@ -160,7 +161,7 @@ mod tests {
         let mut memory = Memory::new(at(0), 2, None);
         for second in [0, 10] {
             for (source, followed) in sources.iter().zip(memory.follow(at(second), sources)) {
-                need::need(source, &mut followed.track, &worked(second), 2);
+                need::need(source, &mut followed.track, &worked(second), Size::of(2));
             }
         }
         memory
@@ -174,7 +175,7 @@ mod tests {
     fn rates(memory: &mut Memory, sources: &[Source]) -> Vec<Option<f64>> {
         let followed = memory.follow(at(20), sources);
         let poll = |(source, followed): (&Source, &mut Followed)| {
-            need::need(source, &mut followed.track, &worked(20), 2)?.job_time.map(f64::recip)
+            need::need(source, &mut followed.track, &worked(20), Size::of(2))?.job_time.map(f64::recip)
         };
         sources.iter().zip(followed).map(poll).collect()
     }
@@ -207,7 +208,7 @@ mod tests {
                 let sample = Sample::Group { members: Counts::new(), slow, published: Published::new() };
                 let reading = Reading::new(at(second), sample);
                 let track = &mut memory.follow(at(second), sources)[0].track;
-                need::need(&sources[0], track, &reading, 2).unwrap().step
+                need::need(&sources[0], track, &reading, Size::of(2)).unwrap().step
             };
             poll(0, before, SlowMembers::new());
             poll(5, after, SlowMembers::from([("1".to_owned(), 100)]))

@@ -213,11 +213,30 @@ async fn poll_and_write(
         }
     };
     outcome.current = Some(found.wanted);
+    if found.present > 0 && !report::was_idle(object.status.as_ref()) {
+        outcome.pending = found.count_pending(context, &namespace).await;
+    }
     if poll.conflict.as_ref().is_none_or(|(at, _)| at.elapsed() >= CONFLICT_AGE_MAX) {
         poll.conflict = Some((Instant::now(), conflict::find(context, object).await?));
     }
     outcome.conflict = poll.conflict.as_ref().and_then(|(_, other)| other.clone());
 
+    read_and_decide(context, (object, &found), plan, poll, (now, outcome)).await?;
+    if outcome.conflict.is_some() || object.paused() {
+        return Ok(());
+    }
+    scale(context, (object, &found), plan, poll, (now, outcome)).await
+}
+
+/// Reads the sources, and decides the target's replicas.
+async fn read_and_decide(
+    context: &Context,
+    (object, found): (&NatsAutoscaler, &target::Target),
+    plan: &Plan,
+    poll: &mut PollState,
+    (now, outcome): (Timestamp, &mut Outcome),
+) -> Result<(), Error> {
+    let namespace = object.namespace().ok_or(Error::Incomplete("namespace"))?;
     let memory =
         poll.memory.get_or_insert_with(|| report::restore(object.status.as_ref(), now, found.wanted));
     poll.links.resize_with(object.spec.sources.len(), || None);
@@ -234,7 +253,7 @@ async fn poll_and_write(
     for ((source, followed), reading) in sources.iter().zip(memory.follow(now, sources)).zip(readings) {
         let (known, problem) = match reading {
             Ok(reading) => (
-                Some(Known::of(source, &mut followed.track, &reading, found.workers())),
+                Some(Known::of(source, &mut followed.track, &reading, found.size(outcome.pending))),
                 reading.gap.map(|gap| Problem::transient(Reason::Unreachable, gap)),
             ),
             Err(Problem::Operator(error @ Error::Stopped(_))) => return Err(error),
@@ -259,10 +278,7 @@ async fn poll_and_write(
             .push(known.unwrap_or_else(|| Known::Unknown(absence, format!("{}: {text}", source.describe()))));
     }
     outcome.decision = Some(decide::decide(plan, now, found.wanted, &outcome.sources, memory));
-    if outcome.conflict.is_some() || object.paused() {
-        return Ok(());
-    }
-    scale(context, (object, &found), plan, poll, (now, outcome)).await
+    Ok(())
 }
 
 /// Sets the target's replicas as decided, as far as running jobs allow.
@@ -351,6 +367,7 @@ fn differs(old: Option<&NatsAutoscalerStatus>, new: &NatsAutoscalerStatus) -> bo
             &new.last_handled_reconcile_at,
         )
         || old.limited_by != new.limited_by
+        || old.message.is_empty() != new.message.is_empty()
         || old.sources.len() != new.sources.len()
         || old.sources.iter().zip(&new.sources).any(|(old, new)| old.error != new.error)
 }

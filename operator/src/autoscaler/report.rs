@@ -26,6 +26,8 @@ const TIMES_AGE_MAX: SignedDuration = SignedDuration::from_mins(10);
 pub struct Outcome {
     /// The target's `spec.replicas`; `None` if it is missing or was not read.
     pub current: Option<i32>,
+    /// Its Pending pods.
+    pub pending: i32,
     /// Why the target cannot be scaled: reason and message.
     pub unscalable: Option<Unscalable>,
     /// Another autoscaler of the same target.
@@ -57,7 +59,8 @@ pub fn build(
     let old = object.status.clone().unwrap_or_default();
     let mut conditions = old.conditions.clone();
     let generation = object.metadata.generation.unwrap_or_default();
-    let transitions = conditions::merge(&mut conditions, &findings(object, outcome), generation, &Time(now));
+    let findings = findings(object, outcome);
+    let transitions = conditions::merge(&mut conditions, &findings, generation, &Time(now));
     let sources =
         if outcome.sources.is_empty() { old.sources.clone() } else { sources(object, outcome, &old, now) };
     let status = NatsAutoscalerStatus {
@@ -66,7 +69,8 @@ pub fn build(
         current_replicas: outcome.current.or(old.current_replicas).filter(|_| outcome.unscalable.is_none()),
         desired_replicas: outcome.decision.map(|decision| decision.desired).or(old.desired_replicas),
         wait: longest_wait(outcome),
-        limited_by: outcome.decision.and_then(limited_by).map(str::to_owned),
+        limited_by: limited_by(outcome).map(str::to_owned),
+        message: message(outcome, &findings),
         sources,
         last_scale_time: if outcome.scaled { Some(Time(now)) } else { old.last_scale_time },
         recent_scales: memory.map_or(old.recent_scales, |memory| recent(memory, now)),
@@ -85,7 +89,8 @@ fn longest_wait(outcome: &Outcome) -> Option<String> {
 }
 
 /// What keeps the replicas from following the load.
-fn limited_by(decision: Decision) -> Option<&'static str> {
+fn limited_by(outcome: &Outcome) -> Option<&'static str> {
+    let decision = outcome.decision?;
     Some(match decision.reason {
         Cause::Paused => "Paused",
         Cause::Hold | Cause::Fallback => "PartialReading",
@@ -95,11 +100,30 @@ fn limited_by(decision: Decision) -> Option<&'static str> {
         Cause::HeldBack(Obstacle::LongJobs) => "LongJobs",
         Cause::HeldBack(Obstacle::Bottleneck) => "Bottleneck",
         Cause::HeldBack(Obstacle::AckLimit) => "MaxAckPending",
+        _ if outcome.pending > 0 && decision.active => "PendingPods",
         _ if decision.desired != decision.wanted => "Behavior",
         Cause::LimitedByMaximum(_) => "MaxReplicas",
         Cause::LimitedByOrdering => "Ordering",
         Cause::AboveTarget | Cause::BelowTarget | Cause::WithinTolerance | Cause::Idle => return None,
     })
+}
+
+/// The `MESSAGE` column: the first thing that a person should correct.
+fn message(outcome: &Outcome, findings: &[Finding]) -> String {
+    let has_failed = |own: &&Finding| {
+        matches!(own.type_, ConditionType::Ready | ConditionType::MetricsAvailable)
+            && own.status == Status::False
+    };
+    let prefetched = outcome.sources.iter().find_map(|known| known.need()?.prefetched);
+    match (findings.iter().find(has_failed), outcome.pending, prefetched) {
+        (Some(failure), ..) => conditions::column_text(&failure.message),
+        (_, 1, _) => "1 pod is Pending: if that lasts, see its events".to_owned(),
+        (_, pods @ 2.., _) => format!("{pods} pods are Pending: if that lasts, see their events"),
+        (.., Some(jobs)) => format!(
+            "one worker holds {jobs} jobs while another has none: fetch only what can begin at once, as with PullMaxMessages(1)"
+        ),
+        _ => String::new(),
+    }
 }
 
 fn recent(memory: &Memory, now: Timestamp) -> Vec<RecentScale> {
@@ -127,14 +151,19 @@ pub fn is_equivalent(old: Option<&NatsAutoscalerStatus>, new: &NatsAutoscalerSta
     *old == new
 }
 
+/// Whether the last poll found no work.
+#[must_use]
+pub fn was_idle(status: Option<&NatsAutoscalerStatus>) -> bool {
+    let active = status.and_then(|own| conditions::find(&own.conditions, ConditionType::Active));
+    active.is_some_and(|own| own.status == "False")
+}
+
 /// Restores the history from the status after a restart.
 #[must_use]
 pub fn restore(status: Option<&NatsAutoscalerStatus>, now: Timestamp, replicas: i32) -> Memory {
     let Some(status) = status else { return Memory::new(now, replicas, None) };
     // During work this time is written only occasionally, so it is exact only in an idle status.
-    let was_idle =
-        conditions::find(&status.conditions, ConditionType::Active).is_some_and(|it| it.status == "False");
-    let last_active = status.last_active_time.as_ref().filter(|_| was_idle).map(|time| time.0);
+    let last_active = status.last_active_time.as_ref().filter(|_| was_idle(Some(status))).map(|time| time.0);
     Memory::new(now, replicas, last_active)
         .with_changes(status.recent_scales.iter().map(|change| (change.time.0, change.by)))
 }

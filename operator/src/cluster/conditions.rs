@@ -54,6 +54,7 @@ pub fn findings(
     all.extend(membership::faults::names(observed));
     all.extend(membership::faults::set_aside(observed));
     all.extend(storage::conditions::expanded(observed, &outcome.storage, outcome.error.is_some()));
+    all.extend(storage::conditions::plausible(observed));
     all.extend(paused(observed));
     all
 }

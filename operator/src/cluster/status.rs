@@ -326,6 +326,10 @@ fn config(
             None => before.last_reload_error,
         },
         pending_since,
+        encrypted: Some(
+            before.encrypted == Some(true)
+                || observed.cluster.jetstream().is_some_and(|own| own.encryption.is_some()),
+        ),
     })
 }
 

@@ -82,6 +82,7 @@ fn event(old: Option<&Condition>, finding: &Finding) -> Option<Event> {
             | ConditionType::ServerNamesUnique
             | ConditionType::BackupHealthy
             | ConditionType::CopiesReviewed
+            | ConditionType::SettingsPlausible
             | ConditionType::DisksResponsive,
             Status::False,
         ) => warning,

@@ -114,20 +114,35 @@ impl Js<'_> {
     /// # Errors
     /// If the request fails.
     pub async fn stream(&self, name: &str) -> Result<Option<StreamInfo>, Problem> {
-        match self.find("stream_info", client::stream_info(token(name))).await? {
+        self.stream_info(name, client::stream_info(token(name))).await
+    }
+
+    /// The same with its health, for which the server checks all of its consumers.
+    ///
+    /// # Errors
+    /// If the request fails.
+    pub async fn stream_with_health(&self, name: &str) -> Result<Option<StreamInfo>, Problem> {
+        self.stream_info(name, client::stream_info(token(name)).with_health()).await
+    }
+
+    async fn stream_info(
+        &self,
+        name: &str,
+        request: Request<StreamInfo>,
+    ) -> Result<Option<StreamInfo>, Problem> {
+        match self.find("stream_info", request).await? {
             // A hostile server may answer with another stream.
             Some(info) if info.config.name != name => Err(invalid_reply()),
             found => Ok(found),
         }
     }
 
-    /// The number of replayed jobs that the stream's consumers hold. It checks the health of all of them.
+    /// The first page of the names of the streams whose subjects overlap with this one.
     ///
     /// # Errors
     /// If the request fails.
-    pub async fn replayed_jobs(&self, name: &str) -> Result<u64, Problem> {
-        let info = self.find("stream_info", client::stream_info(token(name)).with_health()).await?;
-        Ok(info.and_then(|info| info.health).map_or(0, |health| health.replaying))
+    pub async fn streams_of_subject(&self, subject: &str) -> Result<Vec<String>, Problem> {
+        Ok(self.call("stream_list", client::stream_names_of(subject)).await?.streams)
     }
 
     /// The stream's raw configuration, including fields that this version does not know.
@@ -223,7 +238,7 @@ impl Js<'_> {
         let (mut all, mut pager) = (Vec::new(), Pager::default());
         for _ in 0..PAGES_MAX {
             let Some(offset) = pager.offset() else { break };
-            let page = self.call("stream_list", client::stream_list(offset)).await?;
+            let page = self.call("stream_list", client::stream_list(offset).with_health()).await?;
             pager.advance(page.streams.len(), page.page.total);
             all.extend(page.streams.into_iter().filter(|info| wanted(&info.config.name)));
         }

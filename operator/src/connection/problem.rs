@@ -187,7 +187,11 @@ impl From<ApiError> for Problem {
         // Many configuration errors have status 500 too, so the status counts only without an error code.
         let unknown = error.err_code == 0 && error.code >= 500;
         if known || unknown || matches!(error.code, 408 | 503 | 504) {
-            return Self::transient(Reason::NatsError, message);
+            let remedy = match ErrorCode::CLUSTER_NO_PEERS.is(&error) {
+                true => "; check replicas, placement and maxBytes, and that all servers run",
+                false => "",
+            };
+            return Self::transient(Reason::NatsError, message + remedy);
         }
         let remedy = match OVERLAPS.iter().any(|overlap| overlap.is(&error)) {
             true => {

@@ -294,7 +294,7 @@ impl<'a> Resolver<'a> {
         account.ok_or_else(|| {
             Problem::stalled(
                 Reason::AccountMissing,
-                format!("Account `{name}` not found: create it or correct the name"),
+                format!("Account `{name}` not found: create it, correct the name, or for a NatsAccount use accountRef with kind: NatsAccount"),
             )
         })
     }
@@ -744,8 +744,11 @@ fn account_of(cluster: &NatsCluster, named: &str) -> Result<Option<String>, Prob
         _ if names.contains(&named) => return Ok(Some(named.to_owned())),
         _ => format!("clusterRef: account `{named}` not found"),
     };
-    let message =
-        format!("{problem} in NatsCluster `{}` (accounts: {})", cluster.name_any(), names.join(", "));
+    let choices = match names.is_empty() {
+        true => ", which has none in auth.accounts: use accountRef with kind: NatsAccount".to_owned(),
+        false => format!(" (accounts: {})", names.join(", ")),
+    };
+    let message = format!("{problem} in NatsCluster `{}`{choices}", cluster.name_any());
     Err(Problem::stalled(Reason::InvalidSpec, message))
 }
 

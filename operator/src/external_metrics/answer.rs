@@ -17,6 +17,7 @@ use super::front_proxy::{self, FrontProxy};
 use super::query::{GROUP, Metric, Query, VERSION};
 use crate::connection::problem::Problem;
 use crate::context::Context;
+use crate::sources::estimator::Size;
 use crate::sources::need::{self, Reading, Sample, Track};
 use crate::sources::read::{self, Link};
 
@@ -256,7 +257,7 @@ fn quantity(query: &Query, track: &mut Track, reading: Reading) -> Option<String
         }
         (Metric::StreamMessages, Sample::Stream { messages, .. }) => Some(messages.to_string()),
         (Metric::QueueGroupPendingBytes | Metric::ServiceUtilisation, _) => {
-            let value = need::need(&query.source, track, &reading, 1)?.value;
+            let value = need::need(&query.source, track, &reading, Size::of(1))?.value;
             // A percentage is so many hundredths.
             Some(if query.metric == Metric::ServiceUtilisation {
                 format!("{}m", value.saturating_mul(10))

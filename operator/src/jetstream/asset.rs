@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use api::jetstream::cluster::ClusterInfo;
 use api::jetstream::consumer::ConsumerInfo;
-use api::jetstream::health::Severity;
+use api::jetstream::health::{self, Severity};
 use api::jetstream::metadata::RESTORE_ID;
 use api::jetstream::stream::StreamInfo;
 use crd::conditions;
@@ -41,6 +41,21 @@ impl Found {
         match self {
             Self::Stream(info) => Some(&info.config.metadata),
             Self::Consumer(info) => info.config.as_ref().map(|config| &config.metadata),
+        }
+    }
+
+    /// The worst of its own problems that needs attention. Only Myelin reports them.
+    pub(super) fn worst_problem(&self) -> Option<&health::Problem> {
+        let needs_attention = |own: &&health::Problem| own.severity != Severity::Info;
+        match self {
+            Self::Stream(info) => info
+                .health
+                .as_ref()?
+                .problems
+                .iter()
+                .filter(needs_attention)
+                .find(|own| own.consumer.is_empty()),
+            Self::Consumer(info) => info.health.as_ref()?.problems.iter().find(needs_attention),
         }
     }
 
@@ -95,7 +110,7 @@ impl Target {
     /// If the request fails.
     pub async fn fetch(&self, js: &Js<'_>) -> Result<Option<Found>, Problem> {
         Ok(match &self.consumer {
-            None => js.stream(&self.stream).await?.map(|info| Found::Stream(Box::new(info))),
+            None => js.stream_with_health(&self.stream).await?.map(|info| Found::Stream(Box::new(info))),
             Some(name) => js.consumer(&self.stream, name).await?.map(|info| Found::Consumer(Box::new(info))),
         })
     }
@@ -109,7 +124,8 @@ impl Target {
         if self.consumer.is_some() {
             return Ok(());
         }
-        let (stream, jobs) = (&self.stream, js.replayed_jobs(&self.stream).await?);
+        let (stream, info) = (&self.stream, js.stream_with_health(&self.stream).await?);
+        let jobs = info.and_then(|info| info.health).map_or(0, |health| health.replaying);
         if jobs == 0 {
             return Ok(());
         }
@@ -396,8 +412,7 @@ impl Status for ConsumerStatus {
             return;
         };
         self.created = whole_seconds(info.created);
-        let worst =
-            info.health.iter().flat_map(|health| &health.problems).find(|own| own.severity != Severity::Info);
+        let worst = found.and_then(Found::worst_problem);
         self.state = Some(ConsumerState {
             problem: worst.map(|problem| problem.kind.as_str().to_owned()).unwrap_or_default(),
             problem_detail: worst.map(|problem| text(&problem.detail)).unwrap_or_default(),

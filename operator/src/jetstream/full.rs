@@ -1,13 +1,24 @@
-//! Detects a stream that refuses publishes because it has reached its own limits or its account's. Pure.
+//! Detects a stream that refuses publishes because it has reached a limit: its own, its account's or its server's. Pure.
 
 use api::jetstream::account::AccountStats;
+use api::jetstream::health::{Kind, Problem, Severity};
 use api::jetstream::stream::{Discard, Storage, StreamInfo};
+use crd::conditions;
 
 /// The message for the user if the stream is full. A byte limit counts as reached when an average message would
 /// exceed it.
 #[must_use]
 pub(super) fn describe(info: &StreamInfo, account: Option<&AccountStats>) -> Option<String> {
-    own_limit(info).or_else(|| account_limit(info, account?)).filter(|_| !info.config.sealed)
+    let limit = own_limit(info).or_else(|| account_limit(info, account?)).or_else(|| reported_limit(info));
+    limit.filter(|_| !info.config.sealed)
+}
+
+/// Only Myelin tells an account of its servers' limits.
+fn reported_limit(info: &StreamInfo) -> Option<String> {
+    let is_full = |own: &&Problem| {
+        own.severity == Severity::Critical && matches!(own.kind, Kind::ServerLimit | Kind::AccountLimit)
+    };
+    Some(conditions::column_text(&info.health.as_ref()?.problems.iter().find(is_full)?.detail))
 }
 
 fn account_limit(info: &StreamInfo, account: &AccountStats) -> Option<String> {

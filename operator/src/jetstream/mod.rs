@@ -11,6 +11,7 @@ pub mod controller;
 pub mod data_loss;
 mod declarations;
 pub mod desired;
+mod diagnosis;
 mod displacement;
 mod full;
 mod holder;

@@ -399,13 +399,15 @@ fn existing<C: Config>(
     let next = marked(&wanted, rules);
     match validate(&next) {
         Ok(_) => {
-            let reason = match (unmarked, changes.is_empty()) {
+            // A client that declares the whole configuration removes the owner mark along with the settings.
+            let adopts = unmarked && (!rules.applied || rules.spec_changed || changes.is_empty());
+            let reason = match (adopts, changes.is_empty()) {
                 (true, true) => "adopting the existing configuration".to_owned(),
                 (true, false) => "adopting and updating the existing configuration".to_owned(),
                 (false, _) if rules.spec_changed => "the spec changed".to_owned(),
                 (false, _) => "the configuration was changed on the server".to_owned(),
             };
-            Plan { adopts: unmarked, ..Plan::new(Step::Update(Box::new(next)), reason, changes) }
+            Plan { adopts, ..Plan::new(Step::Update(Box::new(next)), reason, changes) }
         }
         // Some sealed streams accept no update at all, not even that of the owner mark.
         Err(_) if changes.is_empty() => Plan::new(Step::Nothing, "the server matches the spec", changes),

@@ -27,7 +27,7 @@ use super::plan::{self, ConsumerFacts, Rules, Step};
 use super::reconciler::{NEXT_STEP, RECREATED, Reconciler, is_converging};
 use super::report::{self, Decision, ReadOnly};
 use super::state::{State, label};
-use super::{displacement, recreation, removal, restores, tombstones};
+use super::{diagnosis, displacement, recreation, removal, restores, tombstones};
 use crate::connection::backup_servers;
 use crate::connection::problem::Problem;
 use crate::error::Error;
@@ -188,7 +188,13 @@ async fn compare<K: Asset>(
             if !reconciler.read_only.any() {
                 Box::pin(displacement::take_subjects(reconciler, site, config)).await?;
             }
-            advance_stream(reconciler, site, (target, config), (found, status)).await
+            match advance_stream(reconciler, site, (target, config), (&mut *found, status)).await {
+                Err(problem) => {
+                    let configs = (config.as_ref(), stream_of(found.as_ref()).map(|info| &info.config));
+                    Err(Box::pin(diagnosis::explain_refusal(reconciler, &site.js, configs, problem)).await)
+                }
+                decision => decision,
+            }
         }
         Desired::Consumer(consumer) => {
             check_level(level::consumer_level(&consumer.config), account.api.level)?;
@@ -344,6 +350,7 @@ async fn advance_consumer<K: Asset>(
         let facts = goal.facts(found.as_ref(), status.resume_at(), reconciler.now);
         decision.settle(&plan::consumer(&facts, &rules));
     }
+    decision.mistake = Box::pin(diagnosis::find_mistake(&site.js, goal.completed, goal.stream)).await;
     Ok(decision)
 }
 

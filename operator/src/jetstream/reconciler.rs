@@ -262,10 +262,14 @@ impl<K: Asset> Reconciler<'_, K> {
         Box::pin(maintenance::excuse(self.state, &self.key, &mut findings, self.now)).await;
         let acknowledged = self.object.annotations().get(annotation::ACKNOWLEDGE_DATA_LOSS);
         report::keep_data_loss(&mut findings, &status.report().conditions, acknowledged.map(String::as_str));
+        if let Ok(decision) = result {
+            findings.extend(conditions::plausibility(&before.report().conditions, decision.mistake.clone()));
+        }
         let deferred = self.defer_stall(&before.report().conditions, &mut findings, found).await;
         let generation = self.object.meta().generation.unwrap_or_default();
         let inner = status.report_mut();
         inner.observed_generation = Some(generation);
+        inner.message = report::message(&findings, found);
         inner.last_handled_reconcile_at = self.object.annotations().get(annotation::RECONCILE_AT).cloned();
         match result {
             Ok(decision) => {

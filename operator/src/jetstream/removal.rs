@@ -419,6 +419,7 @@ async fn wait<K: Asset>(reconciler: &Reconciler<'_, K>, problem: &Problem) -> Re
     let inner = status.report_mut();
     inner.observed_generation = Some(generation);
     inner.last_error = problem.to_string();
+    inner.message = crd::conditions::column_text(&inner.last_error);
     let events = report::merge(&mut inner.conditions, &report::deleting(problem), generation, reconciler.now);
     reconciler.write(&before, &status).await?;
     let key = &reconciler.key;

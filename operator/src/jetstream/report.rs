@@ -33,6 +33,8 @@ pub struct Decision {
     pub outcome: Outcome,
     /// The applied step. It gets its own event, because the conditions may already say `InSync`.
     pub applied: Option<Applied>,
+    /// A setting that the server accepts, but that cannot do what it says.
+    pub mistake: Option<String>,
 }
 
 /// A step that was taken.
@@ -75,6 +77,7 @@ impl Decision {
             changes: plan.changes.iter().take(CHANGES_MAX).map(ToString::to_string).collect(),
             outcome,
             applied: None,
+            mistake: None,
         }
     }
 
@@ -82,7 +85,8 @@ impl Decision {
     #[must_use]
     pub fn done<C>(plan: &super::plan::Plan<C>, name: Reason) -> Self {
         let planned = Self::of(plan, true);
-        let applied = Applied { name, note: planned.text() };
+        let note = if name == Reason::Created { "created on the server".to_owned() } else { planned.text() };
+        let applied = Applied { name, note };
         Self { outcome: Outcome::Done(name), applied: Some(applied), ..planned }
     }
 
@@ -105,7 +109,9 @@ impl Decision {
     #[must_use]
     pub fn event(&self) -> Option<Event> {
         let applied = self.applied.as_ref()?;
-        Some(events::event(EventType::Normal, applied.name, ConditionType::Synced, applied.note.clone()))
+        let type_ =
+            if applied.name == Reason::DriftCorrected { EventType::Warning } else { EventType::Normal };
+        Some(events::event(type_, applied.name, ConditionType::Synced, applied.note.clone()))
     }
 
     /// The value of `status.plan`; `None` if nothing is pending.
@@ -194,6 +200,20 @@ pub fn findings(
         all.push(finding(ConditionType::Paused, false, Reason::Active, "reconciliation is active"));
     }
     all
+}
+
+/// The `MESSAGE` column: the first failed condition, or else the worst problem that the server reports.
+#[must_use]
+pub fn message(findings: &[Finding], found: Option<&Found>) -> String {
+    use ConditionType::{DataLost, Healthy, Ready, SettingsPlausible};
+    let causes = [(Ready, false), (DataLost, true), (Healthy, false), (SettingsPlausible, false)];
+    let failed = causes.into_iter().find_map(|(type_, status)| {
+        findings
+            .iter()
+            .find(|own| own.type_ == type_ && own.status == status.into() && own.reason != Reason::CatchingUp)
+    });
+    let text = failed.map(|own| &own.message).or_else(|| Some(&found?.worst_problem()?.detail));
+    text.map(|text| conditions::column_text(text)).unwrap_or_default()
 }
 
 /// Carries `DataLost` over from the `old` conditions, until the user has `acknowledged` it with the time at which it
@@ -443,6 +463,7 @@ pub fn event_of(old: Option<&Condition>, changed: &Finding) -> Option<Event> {
             | Reason::StreamFull
             | Reason::ConsumerBlocked),
         ) => event(EventType::Warning, reason),
+        (_, reason @ Reason::LikelyMistake) => event(EventType::Warning, reason),
         (ConditionType::Connected, Reason::LoginOk) if old.is_some() => {
             event(EventType::Normal, Reason::Connected)
         }
@@ -512,6 +533,7 @@ mod tests {
             changes: vec!["a: 1 -> 2".to_owned()],
             outcome,
             applied: None,
+            mistake: None,
         })
     }
 

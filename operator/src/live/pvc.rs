@@ -143,6 +143,14 @@ impl Pvc {
         }
     }
 
+    /// Whether the PVC has never bound, and has a size from an earlier spec that was larger than this one.
+    #[must_use]
+    pub fn is_oversized(&self, volume: &Volume) -> bool {
+        self.is_unbound()
+            && self.annotations.contains_key(annotation::STORAGE_SIZE)
+            && quantity_bytes(&self.requested) > quantity_bytes(&volume.size)
+    }
+
     /// Whether the PVC requests less than the spec.
     #[must_use]
     pub fn is_smaller_than(&self, volume: &Volume) -> bool {

@@ -8,10 +8,12 @@ use api::event::ServerApiResponse;
 use api::jetstream::cluster::PeerInfo;
 use api::jetstream::stream::Storage;
 use api::monitor::{
-    ConnInfo, ConnState, Connz, ConnzOptions, Demandz, DemandzOptions, Empty, HealthError, HealthStatus, Jsz,
-    JszOptions, MetaClusterInfo, ServerFaults, StreamDetail, SubjectDemand, UpgradeInfo, Varz,
+    ConnInfo, ConnState, Connz, ConnzOptions, Demandz, DemandzOptions, Empty, HealthError, HealthStatus,
+    JetStreamAccount, Jsz, JszOptions, MetaClusterInfo, ServerFaults, StreamDetail, SubjectDemand,
+    UpgradeInfo, Varz,
 };
 use config::options::CONFIG_HASH;
+use crd::nats_account::QuotaUse;
 use serde::de::DeserializeOwned;
 
 use super::client::{Connection, Error, Target};
@@ -91,6 +93,8 @@ pub struct JetStreamReport {
     /// The non-empty streams that have no other replica, as `account/stream`, each with the time of its first
     /// message; `None` if the request failed.
     pub unreplicated: Option<BTreeMap<String, Time>>,
+    /// The use of the accounts' quotas in the whole cluster, by account. Empty if the request failed.
+    pub quota_use: BTreeMap<String, QuotaUse>,
 }
 
 /// A Raft group as one server sees it.
@@ -184,15 +188,24 @@ async fn streams<T>(
     options: JszOptions,
     convert: fn(&str, &StreamDetail) -> T,
 ) -> Result<Vec<T>, Error> {
+    Ok(streams_of(&accounts(connection, options).await?, convert))
+}
+
+fn streams_of<T>(accounts: &[JetStreamAccount], convert: fn(&str, &StreamDetail) -> T) -> Vec<T> {
+    accounts
+        .iter()
+        .flat_map(|account| account.streams.iter().map(|stream| convert(&account.id, stream)))
+        .collect()
+}
+
+/// All accounts with their streams.
+async fn accounts(connection: &mut Connection, options: JszOptions) -> Result<Vec<JetStreamAccount>, Error> {
     // `faults` adds the streams of removed accounts, and the default page has only 1,024 accounts.
     let all = JszOptions { accounts: true, streams: true, faults: true, limit: i32::MAX.into(), ..options };
     let request = serde_json::to_vec(&all)?;
     let answer = send_with::<Jsz>(connection, "JSZ", &request).await?;
     let jsz = answer.data.document().ok_or_else(|| Error::Protocol("JSZ without data".to_owned()))?;
-    let accounts = jsz.account_details.iter();
-    Ok(accounts
-        .flat_map(|account| account.streams.iter().map(|stream| convert(&account.id, stream)))
-        .collect())
+    Ok(jsz.account_details)
 }
 
 /// The view of the meta group of the server `name`, which may be in another cluster than `target`.
@@ -249,7 +262,12 @@ async fn jetstream(connection: &mut Connection) -> Result<Option<JetStreamReport
     };
     let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     let is_clustered = jsz.meta.as_ref().is_some_and(|meta| meta.cluster_size > 1);
-    let led = if is_clustered || jsz.streams > 0 { led_streams(connection).await } else { Some(Vec::new()) };
+    let accounts = led_streams(connection).await;
+    let led = accounts.as_deref().map(|accounts| {
+        streams_of(accounts, |account, stream| {
+            (Group::of(account, stream), (stream.state.messages > 0).then_some(stream.state.first_ts))
+        })
+    });
     let unreplicated = led.as_ref().map(|led| {
         let alone = led.iter().filter(|(group, _)| group.members.len() <= 1);
         alone.filter_map(|(group, first)| Some((group.name.clone(), (*first)?))).collect()
@@ -266,6 +284,7 @@ async fn jetstream(connection: &mut Connection) -> Result<Option<JetStreamReport
         free_ha_assets: max_ha_assets.map(|max| max.saturating_sub(replicated)),
         groups,
         unreplicated,
+        quota_use: accounts.iter().flatten().map(quota_use).collect(),
         meta: jsz.meta,
         faults: jsz.faults,
         upgrade: jsz.upgrade,
@@ -312,13 +331,20 @@ fn unhealthy_streams(details: &HealthStatus) -> Option<BTreeSet<String>> {
     }
 }
 
-/// The streams that a server leads, each with the time of its first message; `None` if the request failed.
-async fn led_streams(connection: &mut Connection) -> Option<Vec<(Group, Option<Time>)>> {
-    let options = JszOptions { stream_leader_only: true, ..JszOptions::default() };
-    let led = streams(connection, options, |account, stream| {
-        (Group::of(account, stream), (stream.state.messages > 0).then_some(stream.state.first_ts))
-    });
+/// All accounts with the streams that a server leads; `None` if the request failed.
+async fn led_streams(connection: &mut Connection) -> Option<Vec<JetStreamAccount>> {
+    let led = accounts(connection, JszOptions { stream_leader_only: true, ..JszOptions::default() });
     led.await.inspect_err(|error| tracing::warn!(%error, "failed to list a server's streams")).ok()
+}
+
+/// An account's `reserved` fields hold its limits, which are all ones if it has none.
+fn quota_use(account: &JetStreamAccount) -> (String, QuotaUse) {
+    let percent = |used: u64, limit: u64| {
+        i64::try_from(used.saturating_mul(100).checked_div(limit).filter(|_| limit < u64::MAX)?).ok()
+    };
+    let file_percent = percent(account.stats.storage, account.stats.reserved_storage);
+    let memory_percent = percent(account.stats.memory, account.stats.reserved_memory);
+    (account.id.clone(), QuotaUse { file_percent, memory_percent })
 }
 
 /// Reloads a server and returns its new report.

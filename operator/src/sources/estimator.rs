@@ -25,8 +25,27 @@ const FAILURES_MIN: f64 = 3.0;
 const PROBE: f64 = 1.25;
 /// Workers until the first job has finished or reported progress.
 const FIRST_WORKERS: f64 = 4.0;
+/// The share of a worker that a scale-down leaves free, so that a load near a whole number of workers settles.
+const SCALE_DOWN_MARGIN: f64 = 0.25;
 /// A smaller ratio of two throughputs may be noise.
 const SIGNIFICANT: f64 = 1.35;
+
+/// The size of a target. A demand is measured by the pods that have started, and held at the wanted number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Size {
+    /// Its `spec.replicas`.
+    pub wanted: i32,
+    /// Those of them that exist and are not Pending. A rollout's additional pods do not count.
+    pub started: i32,
+}
+
+impl Size {
+    /// A target whose pods have all started.
+    #[must_use]
+    pub const fn of(replicas: i32) -> Self {
+        Self { wanted: replicas, started: replicas }
+    }
+}
 
 /// Why more workers would not start the jobs sooner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -223,6 +242,21 @@ impl Estimator {
         Some(self.last(SETTLE)).filter(|own| own.seconds > 0.0).map(|own| own.arrived / own.seconds)
     }
 
+    /// Arrivals per second in the last `seconds`, or in as much more time as differs from them only by chance. A few random
+    /// arrivals would otherwise keep changing the workers of a steady load.
+    fn steady_rate(&self, seconds: f64) -> f64 {
+        let mut known = self.last(seconds);
+        for factor in [2.0, 4.0, 8.0, 16.0] {
+            let longer = self.last(seconds * factor);
+            let expected = longer.arrived * known.seconds / longer.seconds.max(seconds);
+            if (known.arrived - expected).abs() > 2.0 * expected.sqrt() {
+                break;
+            }
+            known = longer;
+        }
+        known.arrived / known.seconds.max(seconds)
+    }
+
     /// A worker's seconds per job; `None` until it is measured.
     pub(super) fn job_time(&self) -> Option<f64> {
         self.job_time.filter(|time| *time > 0.0)
@@ -289,14 +323,14 @@ impl Estimator {
     }
 
     /// The replicas that start each job `within` some seconds.
-    pub(super) fn demand(&mut self, queue: &Queue, within: f64, replicas: i32) -> Demand {
+    pub(super) fn demand(&mut self, queue: &Queue, within: f64, size: Size) -> Demand {
+        let replicas = size.wanted;
         self.bottleneck = self.find_bottleneck();
         // The other half is for the next poll and the start of a pod.
         let horizon = within / 2.0;
         let (recent, age) = (self.last(horizon), queue.age.unwrap_or(0.0));
-        let (arrival_rate, concurrency) =
-            (recent.arrived / recent.seconds.max(horizon), self.concurrency.max(1.0));
-        let busy = (queue.first_attempts() / concurrency).min(f64::from(replicas.max(1)));
+        let (arrival_rate, concurrency) = (self.steady_rate(horizon), self.concurrency.max(1.0));
+        let busy = (queue.first_attempts() / concurrency).min(f64::from(size.started.max(1)));
         let one_for_each_job = busy + (queue.waiting + arrival_rate * horizon) / concurrency;
         let latest = self.last(horizon / 2.0);
         let unfinished = if queue.waiting > 0.0 { busy - latest.finished - latest.given_up } else { 0.0 };
@@ -323,6 +357,8 @@ impl Estimator {
             _ => wanted,
         };
         let wanted = wanted + self.retry_workers();
+        let wanted =
+            if wanted > 1.0 { wanted.max((wanted + SCALE_DOWN_MARGIN).min(replicas.into())) } else { wanted };
         // The bounds on growth may already have lowered the demand to the limit.
         let applies = |limit: f64| limit < wanted || limit == wanted && queue.waiting > 0.0;
         let limit = self.limit(queue, f64::from(replicas.max(1))).filter(|(_, limit)| applies(*limit));

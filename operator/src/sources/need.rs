@@ -8,7 +8,7 @@ use api::jetstream::consumer::ConsumerInfo;
 use crd::nats_autoscaler::source::{Count, SlowConsumers, Source};
 use k8s_openapi::jiff::Timestamp;
 
-use super::estimator::{Demand, Estimator, Obstacle};
+use super::estimator::{Demand, Estimator, Obstacle, Size};
 use super::queue::Queue;
 use super::running::{Running, Tracker};
 
@@ -177,6 +177,8 @@ pub struct Need {
     pub running: Running,
     /// The time without workers after which a consumer is deleted.
     pub inactive_threshold: Option<Duration>,
+    /// The jobs of a worker that seems to have fetched more than it can begin.
+    pub prefetched: Option<u64>,
 }
 
 impl Need {
@@ -220,15 +222,16 @@ const fn float(count: i64) -> f64 {
     count as f64
 }
 
-/// The demand of a source at the current `replicas`; `None` if a rate needs a second poll.
-pub fn need(source: &Source, track: &mut Track, reading: &Reading, replicas: i32) -> Option<Need> {
+/// The demand of a source; `None` if a rate needs a second poll.
+pub fn need(source: &Source, track: &mut Track, reading: &Reading, size: Size) -> Option<Need> {
+    let replicas = size.started;
     let last = track.last.replace(reading.clone()).filter(|last| last.at < reading.at);
     let seconds = last.as_ref().map(|last| reading.at.duration_since(last.at).as_secs_f64());
     match &reading.sample {
         Sample::Consumer { queue, .. } => {
             let running = track.running.observe(reading.at, queue, replicas);
             let has_worked = record(&mut track.estimator, last.as_ref().zip(seconds), reading, replicas);
-            Some(Need { running, ..consumer(source, &mut track.estimator, reading, has_worked, replicas)? })
+            Some(Need { running, ..consumer(source, &mut track.estimator, reading, has_worked, size)? })
         }
         Sample::Stream { messages, queue } => {
             let workqueue = source.workqueue.as_ref()?;
@@ -250,7 +253,7 @@ pub fn need(source: &Source, track: &mut Track, reading: &Reading, replicas: i32
             }
             let need = match source.service {
                 Some(_) => service(source, last.as_ref(), reading, seconds),
-                None => group(source, track, last.as_ref(), reading, (seconds, replicas)),
+                None => group(source, track, last.as_ref(), reading, (seconds, size.wanted)),
             };
             Some(Need { is_lower_bound: track.lacks_workers, ..need? })
         }
@@ -288,9 +291,9 @@ fn consumer(
     estimator: &mut Estimator,
     reading: &Reading,
     has_worked: bool,
-    replicas: i32,
+    size: Size,
 ) -> Option<Need> {
-    let settings = source.consumer.as_ref()?;
+    let (settings, replicas) = (source.consumer.as_ref()?, size.wanted);
     let Sample::Consumer { pending, ack_pending, parallelism, paused, ref queue, .. } = reading.sample else {
         return None;
     };
@@ -300,6 +303,7 @@ fn consumer(
         backlog: Some((pending, ack_pending)),
         wait: queue.age,
         inactive_threshold: queue.inactive_threshold.filter(|_| !paused),
+        prefetched: queue.prefetched,
         rate: estimator.arrival_rate(),
         job_time: estimator.job_time(),
         useful: (queue.is_at_limit && replicas > 0).then_some(Useful::AckPending(replicas)),
@@ -316,7 +320,7 @@ fn consumer(
             Some(within) => within.parse().ok()?.as_secs_f64(),
             None => queue.deadline?,
         };
-        let Demand { replicas, obstacle, is_urgent } = estimator.demand(queue, within, replicas);
+        let Demand { replicas, obstacle, is_urgent } = estimator.demand(queue, within, size);
         return Some(Need { replicas, obstacle, is_urgent, active, useful, ..idle });
     }
     if let Some(target) = &settings.backlog_per_replica {
@@ -326,7 +330,7 @@ fn consumer(
     }
     if let Some(percent) = settings.pull_utilization_percent {
         // There may be work, but no worker yet.
-        let working = (f64::from(replicas) - queue.pulls).max(1.0);
+        let working = (f64::from(size.started) - queue.pulls).max(1.0);
         let wanted = if active { working * 100.0 / f64::from(percent.max(1)) } else { 0.0 };
         return Some(Need { replicas: wanted, active, ..idle });
     }
@@ -482,7 +486,7 @@ mod tests {
 
     #[test]
     fn the_backlog_is_pending_plus_unacknowledged_messages() {
-        let ask = |reading: &Reading| need(&backlog(), &mut Track::default(), reading, 1).unwrap();
+        let ask = |reading: &Reading| need(&backlog(), &mut Track::default(), reading, Size::of(1)).unwrap();
         let need = ask(&of_consumer(0, 90, 15, 0));
         assert_eq!((need.replicas, need.active, need.value), (10.5, true, 105));
         assert!(!ask(&of_consumer(0, 5, 0, 0)).active, "up to the threshold nobody has to work");
@@ -496,7 +500,9 @@ mod tests {
     #[test]
     fn a_consumer_at_max_ack_pending_reports_its_useful_replicas() {
         let useful = |ack_pending| {
-            need(&backlog(), &mut Track::default(), &of_consumer(0, 9000, ack_pending, 0), 4).unwrap().useful
+            need(&backlog(), &mut Track::default(), &of_consumer(0, 9000, ack_pending, 0), Size::of(4))
+                .unwrap()
+                .useful
         };
         assert_eq!((useful(999), useful(1000)), (None, Some(Useful::AckPending(4))));
     }
@@ -510,7 +516,7 @@ mod tests {
             if let Sample::Consumer { parallelism, .. } = &mut reading.sample {
                 *parallelism = Some(keys);
             }
-            need(&source(json!({ "consumer": settings })), &mut Track::default(), &reading, 4)
+            need(&source(json!({ "consumer": settings })), &mut Track::default(), &reading, Size::of(4))
                 .unwrap()
                 .capped()
         };
@@ -526,7 +532,7 @@ mod tests {
             source(json!({"consumer": {"stream": "S", "consumer": "c", "pullUtilizationPercent": 50}}));
         let ask = |pending, waiting, replicas| {
             let sample = Sample::of_counts(pending, 0, 0, waiting);
-            need(&source, &mut Track::default(), &reading(0, sample), replicas).unwrap().replicas
+            need(&source, &mut Track::default(), &reading(0, sample), Size::of(replicas)).unwrap().replicas
         };
         assert_eq!(ask(10, 1, 4), 6.0, "three of four work, which is half of six");
         assert_eq!(ask(10, 0, 0), 2.0, "nobody is there, so it begins");
@@ -540,21 +546,27 @@ mod tests {
             source(json!({"consumer": {"stream": "S", "consumer": "c", "drainTime": {"target": "10s"}}}));
         let mut track = Track::default();
         // Without a service rate, one worker starts.
-        assert_eq!(need(&source, &mut track, &of_consumer(0, 1000, 0, 0), 0).unwrap().replicas, 1.0);
-        assert_eq!(need(&source, &mut track, &of_consumer(10, 1000, 0, 0), 2).unwrap().replicas, 2.0);
+        assert_eq!(
+            need(&source, &mut track, &of_consumer(0, 1000, 0, 0), Size::of(0)).unwrap().replicas,
+            1.0
+        );
+        assert_eq!(
+            need(&source, &mut track, &of_consumer(10, 1000, 0, 0), Size::of(2)).unwrap().replicas,
+            2.0
+        );
         // Two replicas did 400 in 10 seconds, and 300 came.
-        let wanted = need(&source, &mut track, &of_consumer(20, 900, 0, 400), 2).unwrap();
+        let wanted = need(&source, &mut track, &of_consumer(20, 900, 0, 400), Size::of(2)).unwrap();
         assert_eq!((wanted.job_time, wanted.rate), (Some(0.05), Some(15.0)));
         assert!((wanted.replicas - (15.0 + 90.0) / 20.0).abs() < 1e-9);
         // A new leader counts from zero, but the workers are the same.
-        let fresh = need(&source, &mut track.clone(), &of_consumer(30, 900, 0, 10), 3).unwrap();
+        let fresh = need(&source, &mut track.clone(), &of_consumer(30, 900, 0, 10), Size::of(3)).unwrap();
         assert_eq!(fresh.replicas, wanted.replicas);
         // A later creation time means another consumer.
         let mut later = of_consumer(30, 900, 0, 800);
         if let Sample::Consumer { created, .. } = &mut later.sample {
             *created = Time::from_unix_nanos(1);
         }
-        let other = need(&source, &mut track, &later, 3).unwrap();
+        let other = need(&source, &mut track, &later, Size::of(3)).unwrap();
         assert_eq!((other.job_time, other.rate, other.replicas), (None, None, 3.0));
     }
 
@@ -562,8 +574,8 @@ mod tests {
     fn idle_workers_give_no_service_rate() {
         let source = source(json!({"consumer": {"stream": "S", "consumer": "c", "drainTime": {}}}));
         let mut track = Track::default();
-        need(&source, &mut track, &of_consumer(0, 0, 0, 0), 5);
-        let need = need(&source, &mut track, &of_consumer(10, 0, 0, 10), 5).unwrap();
+        need(&source, &mut track, &of_consumer(0, 0, 0, 0), Size::of(5));
+        let need = need(&source, &mut track, &of_consumer(10, 0, 0, 10), Size::of(5)).unwrap();
         assert_eq!((need.job_time, need.rate, need.replicas), (None, Some(1.0), 0.0));
         assert!(need.active, "they work");
     }
@@ -577,14 +589,24 @@ mod tests {
         };
         let rate = source(json!({"queueGroup": {"subject": "a", "queue": "q", "messageRatePerMember": 10}}));
         let mut track = Track::default();
-        assert_eq!(need(&rate, &mut track, &reading(0, members(&[("1", 0, 500)])), 1), None);
+        assert_eq!(need(&rate, &mut track, &reading(0, members(&[("1", 0, 500)])), Size::of(1)), None);
         let asked =
-            need(&rate, &mut track, &reading(10, members(&[("1", 8, 800), ("2", 0, 900)])), 2).unwrap();
+            need(&rate, &mut track, &reading(10, members(&[("1", 8, 800), ("2", 0, 900)])), Size::of(2))
+                .unwrap();
         assert_eq!((asked.replicas, asked.rate, asked.value), (3.0, Some(30.0), 8));
         let again = reading(10, members(&[("1", 8, 800), ("2", 0, 900)]));
-        assert_eq!(need(&rate, &mut track, &again, 2), Some(asked), "the same answer says the same");
+        assert_eq!(
+            need(&rate, &mut track, &again, Size::of(2)),
+            Some(asked),
+            "the same answer says the same"
+        );
         let bytes = source(json!({"queueGroup": {"subject": "a", "queue": "q", "pendingBytesPerMember": 4}}));
-        let asked = need(&bytes, &mut Track::default(), &reading(0, members(&[("1", 8, 0), ("2", 2, 0)])), 2);
+        let asked = need(
+            &bytes,
+            &mut Track::default(),
+            &reading(0, members(&[("1", 8, 0), ("2", 2, 0)])),
+            Size::of(2),
+        );
         assert_eq!(asked.unwrap().replicas, 2.5);
     }
 
@@ -596,7 +618,7 @@ mod tests {
         let mut ask = |second, slow: &[(&str, u64)]| {
             let slow = slow.iter().map(|(id, age)| ((*id).to_owned(), *age)).collect();
             let sample = Sample::Group { members: BTreeMap::new(), slow, published: Published::new() };
-            let need = need(&source, &mut track, &reading(second, sample), 4).unwrap();
+            let need = need(&source, &mut track, &reading(second, sample), Size::of(4)).unwrap();
             (need.step.unwrap(), need.value, need.replicas)
         };
         assert_eq!(ask(0, &[("1", 50)]), (0, 1, 4.0), "nobody knows what happened since");
@@ -617,7 +639,8 @@ mod tests {
             let published =
                 counts.iter().map(|(count, published)| ((*count).to_owned(), *published)).collect();
             let sample = Sample::Group { members, slow: BTreeMap::new(), published };
-            need(&source, &mut track, &reading(second, sample), 1).map(|need| (need.replicas, need.active))
+            need(&source, &mut track, &reading(second, sample), Size::of(1))
+                .map(|need| (need.replicas, need.active))
         };
         assert_eq!(ask(0, &[], &[("one", 70)]), None, "what was published before is over");
         assert_eq!(ask(10, &[], &[("one", 70)]), Some((0.0, false)));
@@ -660,10 +683,10 @@ mod tests {
                 &source,
                 &mut track,
                 &Reading { gap: gap.map(str::to_owned), ..poll(0, &[], &[("a", 0)]) },
-                1,
+                Size::of(1),
             );
             let next = poll(10, &[("b/1", 50), ("b/2", 3)], &[("a", 20), ("b", 9000)]);
-            need(&source, &mut track, &next, 1).map(|need| (need.rate, need.step))
+            need(&source, &mut track, &next, Size::of(1)).map(|need| (need.rate, need.step))
         };
         assert_eq!(after(Some("b is down")), Some((Some(2.0), Some(1))));
         assert_eq!(after(None), Some((Some(902.0), Some(2))), "b is new");
@@ -679,7 +702,8 @@ mod tests {
                 instances.iter().map(|(id, count, busy)| ((*id).to_owned(), (*count, *busy))).collect();
             let published = Published::from([("one".to_owned(), published)]);
             let sample = Sample::Service { instances, published };
-            need(&source, &mut track, &reading(second, sample), 1).map(|need| (need.replicas, need.active))
+            need(&source, &mut track, &reading(second, sample), Size::of(1))
+                .map(|need| (need.replicas, need.active))
         };
         assert_eq!(ask(0, &[], 5), None);
         assert_eq!(ask(10, &[], 5), Some((0.0, false)));
@@ -697,8 +721,8 @@ mod tests {
         let ask = |settings: Value, later: Sample| {
             let source = source(json!({ "service": settings }));
             let mut track = Track::default();
-            assert_eq!(need(&source, &mut track, &reading(0, sample(100, 50)), 1), None);
-            need(&source, &mut track, &reading(10, later), 1).unwrap()
+            assert_eq!(need(&source, &mut track, &reading(0, sample(100, 50)), Size::of(1)), None);
+            need(&source, &mut track, &reading(10, later), Size::of(1)).unwrap()
         };
         let asked = ask(json!({"name": "s", "requestsPerSecond": 5}), sample(200, 50));
         assert_eq!((asked.replicas, asked.rate), (2.0, Some(10.0)));

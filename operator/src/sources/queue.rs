@@ -4,6 +4,12 @@ use std::time::Duration;
 
 use api::Time;
 use api::jetstream::consumer::{AckPolicy, ConsumerInfo};
+use api::jetstream::jobs::Jobs;
+
+/// A worker with fewer jobs may well be running them all.
+const PREFETCHED_MIN: u64 = 10;
+/// A buffer that empties within this time delays no job much.
+const PREFETCHED_AGE_MIN: Duration = Duration::from_secs(5);
 
 /// A consumer at one poll, in messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -45,6 +51,8 @@ pub struct Queue {
     pub retries_forever: bool,
     /// An upper bound for the messages that have reached `max_deliver` and are still in the stream.
     pub exhausted: f64,
+    /// The jobs of a worker that seems to have fetched more than it can begin.
+    pub prefetched: Option<u64>,
 }
 
 /// The jobs that workers have, or may have since before a leader change.
@@ -75,6 +83,7 @@ impl Queue {
         let limited = running.filter(|_| is_fair).map_or(info.num_ack_pending, |own| own.count as i64);
         Self {
             running,
+            prefetched: jobs.and_then(prefetched),
             waiting: info.num_pending.saturating_sub(held_back) as f64,
             age: health.and_then(|own| own.oldest_waiting).map(|age| age.duration().as_secs_f64()),
             held_back: held_back as f64,
@@ -178,9 +187,35 @@ impl Queue {
     }
 }
 
+/// The jobs of the busiest worker, if it has held many for a while and another worker has none.
+fn prefetched(jobs: &Jobs) -> Option<u64> {
+    let (busiest, idlest) = (jobs.workers.first()?.running, jobs.workers.last()?.running);
+    (busiest >= PREFETCHED_MIN && idlest == 0 && jobs.longest_run.duration() >= PREFETCHED_AGE_MIN)
+        .then_some(busiest)
+}
+
 #[cfg(test)]
 mod tests {
+    use api::duration::Nanos;
+    use api::jetstream::jobs::Worker;
+
     use super::*;
+
+    #[test]
+    fn jobs_count_as_prefetched_only_if_they_are_many_and_old_and_a_worker_is_idle() {
+        let of = |running: [u64; 2], seconds| {
+            let workers = running.map(|running| Worker { running, ..Worker::default() }).into();
+            prefetched(&Jobs {
+                workers,
+                longest_run: Nanos::from(Duration::from_secs(seconds)),
+                ..Jobs::default()
+            })
+        };
+        assert_eq!(
+            [of([200, 0], 5), of([200, 0], 4), of([9, 0], 5), of([200, 1], 5)],
+            [Some(200), None, None, None]
+        );
+    }
 
     #[test]
     fn only_exhausted_messages_are_not_deliverable() {

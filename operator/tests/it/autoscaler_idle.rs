@@ -220,3 +220,46 @@ async fn behind_a_mesh_idle_pods_go_once_the_connections_are_named_after_their_p
     until_replicas(&world, 1).await;
     assert!(cost(&world, "busy").await > cost(&world, "idle").await.max(cost(&world, "spare").await));
 }
+
+async fn until_message(world: &World, part: &str) {
+    until(part, async || {
+        let status = world.api::<crd::NatsAutoscaler>().get("scaler").await.unwrap().status?;
+        status.message.contains(part).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_message_names_a_wrong_target_a_wrong_source_a_prefetching_worker_and_pending_pods() {
+    let world = world_with_work_queue().await;
+    let mistyped = json!({ "scaleTargetRef": { "kind": "Deployment", "name": "wrokers" } });
+    apply(&world, "scaler", quick(consumer(), mistyped.clone())).await.unwrap();
+    until_message(&world, "Deployment `wrokers` not found").await;
+    deploy(&world, 2).await;
+    let mut source = consumer();
+    source["consumer"]["consumer"] = json!("wrokers");
+    apply(&world, "scaler", quick(source, json!({}))).await.unwrap();
+    until_message(&world, "has no consumer wrokers").await;
+    apply(&world, "scaler", quick(consumer(), mistyped)).await.unwrap_err();
+
+    apply(&world, "scaler", quick(consumer(), json!({}))).await.unwrap();
+    publish(&world, 20).await;
+    let mut workers = Vec::new();
+    for inbox in ["greedy", "idle"] {
+        let mut worker = Plain::connect(&address(&world).await).await;
+        worker
+            .write(&format!(
+                "SUB {inbox} 1\r\nPUB $JS.API.CONSUMER.MSG.NEXT.ORDERS.workers {inbox} 3\r\n500\r\n"
+            ))
+            .await;
+        worker.settle().await;
+        workers.push(worker);
+    }
+    until_message(&world, "one worker holds 20 jobs while another has none").await;
+
+    make_a_pod(&world, "pending", "127.78.0.1", None).await;
+    let present = Patch::Merge(json!({ "status": { "replicas": 1 } }));
+    let deployments = world.api::<k8s_openapi::api::apps::v1::Deployment>();
+    deployments.patch_status("workers", &PatchParams::default(), &present).await.unwrap();
+    until_message(&world, "1 pod is Pending").await;
+}

@@ -7,6 +7,7 @@ use k8s_openapi::api::events::v1::Event;
 use kube::api::{DeleteParams, ListParams};
 use serde_json::{Value, json};
 
+use crate::jetstream::causes::until_message;
 use crate::jetstream::{apply, apply_with, message, until_ready, until_says};
 use crate::storage::{ask, connect, keep_a_message_over};
 use crate::support::objects::{spec, with};
@@ -25,7 +26,7 @@ fn orders(changes: Value) -> Value {
     with(json!({ "clusterRef": { "name": "demo" }, "name": "orders", "storage": "file" }), changes)
 }
 
-async fn until_warning(world: &World, object: &str, reason: &str) {
+pub(crate) async fn until_warning(world: &World, object: &str, reason: &str) {
     until(&format!("the warning {reason} on {object}"), async || {
         let events = world.api::<Event>().list(&ListParams::default()).await.unwrap();
         let mut summaries = events.iter().map(|it| {
@@ -213,4 +214,33 @@ async fn a_stream_is_full_when_its_account_is() {
     apply::<Stream>(&world, "orders", orders(json!({}))).await.unwrap();
     until_says::<Stream>(&world, "orders", ("Healthy", "False", "StreamFull")).await;
     until_warning(&world, "orders", "StreamFull").await;
+}
+
+#[tokio::test]
+async fn a_stream_is_full_while_its_server_is() {
+    let world = World::with_servers().await;
+    world.secret("users", &[("app", "x")]).await;
+    let cluster = |bytes: i64| with(spec(1), json!({ "jetstream": { "fileStore": { "maxSize": bytes } } }));
+    world.apply("demo", cluster(1 << 20)).await.unwrap();
+    world.until_ready("demo").await;
+    apply::<Stream>(&world, "orders", orders(json!({}))).await.unwrap();
+    until_ready::<Stream>(&world, "orders").await;
+    let (mut connection, payload) = (connect(&world).await, json!("x".repeat(20_000)));
+    until("a refusal", async || {
+        ask(&mut connection, "orders", payload.clone()).await["error"].is_object().then_some(())
+    })
+    .await;
+    apply_with::<Stream>(&world, "orders", orders(json!({})), json!({ RECONCILE_AT: "1" })).await.unwrap();
+    until_says::<Stream>(&world, "orders", ("Ready", "True", "StreamFull")).await;
+    until_message::<Stream>(&world, "orders", "server's file storage").await;
+    world.apply("demo", cluster(1 << 30)).await.unwrap();
+    until_ready::<Stream>(&world, "orders").await;
+}
+
+#[tokio::test]
+async fn more_replicas_than_servers_stall_with_the_remedy() {
+    let world = start(3).await;
+    apply::<Stream>(&world, "orders", orders(json!({ "replicas": 5 }))).await.unwrap();
+    until_says::<Stream>(&world, "orders", ("Stalled", "True", "Refused")).await;
+    until_message::<Stream>(&world, "orders", "has only 3: lower replicas").await;
 }

@@ -135,10 +135,13 @@ async fn kubectl_reads_the_examples_of_the_guides_as_the_tests_do() {
 }
 
 #[tokio::test]
-async fn tables_show_subjects_as_written_and_end_with_the_age() {
+async fn tables_show_subjects_as_written_and_end_with_the_age_and_a_message() {
     for definition in definitions() {
         let columns = definition.spec.versions[0].additional_printer_columns.as_ref().unwrap();
-        let last = columns.iter().rfind(|column| column.priority.unwrap_or(0) == 0).unwrap();
+        let last = columns
+            .iter()
+            .rfind(|column| column.priority.unwrap_or(0) == 0 && column.name != "Message")
+            .unwrap();
         assert_eq!(last.name, "Age", "{}", definition.name_any());
     }
     let (world, _broker) = world().await;
@@ -148,4 +151,5 @@ async fn tables_show_subjects_as_written_and_end_with_the_age() {
     let get = format!("get streams --namespace {}", world.namespace);
     let table = Shell::new(&apiserver::kubeconfig()).run(&kubectl(), &get, "").await.unwrap();
     assert!(table.contains(" orders.>,b.*,c,d,e,+2 "), "{table}");
+    assert!(table.lines().next().unwrap().ends_with("AGE   MESSAGE"), "{table}");
 }

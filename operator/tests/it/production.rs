@@ -118,6 +118,19 @@ async fn a_wrong_storage_class_is_reported_and_can_be_corrected() {
     }
 }
 
+#[tokio::test]
+async fn a_size_that_never_bound_can_be_lowered() {
+    let sized = |size| json!({ "jetstream": {}, "storage": { "volume": { "storageClassName": BROKEN, "size": size } } });
+    let world = single_server(sized("100Ti")).await;
+    until_phase(&world, "VolumePending").await;
+    world.apply("demo", with(spec(1), sized("100Gi"))).await.unwrap();
+    until("a smaller PVC", async || {
+        let claim = world.api::<PersistentVolumeClaim>().get_opt("js-demo-0").await.unwrap()?;
+        (claim.spec?.resources?.requests?["storage"].0 == "100Gi").then_some(())
+    })
+    .await;
+}
+
 async fn until_evictions(world: &World, allowed: i32) {
     until("the PodDisruptionBudget", async || {
         let budget = world.api::<PodDisruptionBudget>().get("demo").await.unwrap();
@@ -427,7 +440,6 @@ async fn quantities_may_be_unquoted_and_other_types_are_refused() {
         "5000000000"
     );
     volume(json!("5Gi")).await.unwrap();
-    assert!(volume(json!(5_000_000_000_u64)).await.unwrap_err().to_string().contains("cannot shrink"));
     volume(json!(6_000_000_000_u64)).await.unwrap();
     let unset = world.apply("unset", storage(json!({ "volume": { "size": null } }))).await;
     assert_eq!(unset.unwrap().spec.storage.volume.unwrap().size, "10Gi");

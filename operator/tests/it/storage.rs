@@ -181,6 +181,49 @@ async fn a_volume_that_cannot_grow_is_reported_and_left_alone() {
     assert_eq!(process(&cluster), process(&before));
     assert_eq!(world.api::<StatefulSet>().get("demo").await.unwrap().uid(), set);
     assert_eq!(cluster.status.unwrap().jetstream.unwrap().storage.limit, (1 << 30) / 100 * 85);
+
+    for smaller in [json!("1023Mi"), json!(1_000_000_000)] {
+        let mut spec = store(FIXED, "", json!({}));
+        spec["storage"]["volume"]["size"] = smaller;
+        let refusal = world.apply("demo", spec).await.unwrap_err();
+        assert!(refusal.to_string().contains("a volume cannot shrink"), "{refusal}");
+    }
+    world.apply("demo", store(FIXED, "1Gi", json!({}))).await.unwrap();
+    world.until_condition("demo", "StorageExpanded", "True", "UpToDate").await;
+}
+
+#[tokio::test]
+async fn encryption_can_be_removed_only_until_it_has_taken_effect() {
+    let world = World::with_servers().await;
+    classes(&world).await;
+    world.secret("users", &[("app", "x")]).await;
+    let plain = || store(GROWING, "1Gi", json!({}));
+    let encrypted = |key| store(GROWING, "1Gi", json!({ "encryption": { "keySecretRef": { "name": key } } }));
+    let apply = async |spec, condition| {
+        world.apply("demo", spec).await.unwrap();
+        let reason = if condition == "Ready" { "Ready" } else { "SecretMissing" };
+        world.until_condition("demo", condition, "True", reason).await;
+    };
+    apply(plain(), "Ready").await;
+    apply(encrypted("missing"), "Stalled").await;
+    apply(plain(), "Ready").await;
+    world.secret("key", &[("key", "a very secret key")]).await;
+    apply(encrypted("key"), "Ready").await;
+    apply(encrypted("missing"), "Stalled").await;
+    let refusal = world.apply("demo", plain()).await.unwrap_err();
+    assert!(refusal.to_string().contains("encryption cannot be removed"), "{refusal}");
+}
+
+#[tokio::test]
+async fn a_size_without_a_unit_gets_a_warning_until_it_is_corrected() {
+    let world = World::with_servers().await;
+    classes(&world).await;
+    world.secret("users", &[("app", "x")]).await;
+    world.apply("demo", store(GROWING, "10", json!({}))).await.unwrap();
+    let cluster = world.until_condition("demo", "SettingsPlausible", "False", "LikelyMistake").await;
+    assert!(message(&cluster, "SettingsPlausible").contains("add a unit"));
+    world.apply("demo", store(GROWING, "10Gi", json!({}))).await.unwrap();
+    world.until_condition("demo", "SettingsPlausible", "True", "Plausible").await;
 }
 
 #[tokio::test]
@@ -249,7 +292,6 @@ async fn what_would_lose_messages_is_refused() {
     world.apply("demo", good.clone()).await.unwrap();
     let transitions = [
         (json!({ "storage": { "ephemeral": {} } }), "messages would be lost"),
-        (storage(json!({ "size": "1Gi", "storageClassName": GROWING })), "a volume cannot shrink"),
         (json!({ "jetstream": {} }), "encryption cannot be removed"),
     ];
     for (changes, part) in transitions {

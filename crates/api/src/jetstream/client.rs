@@ -76,6 +76,12 @@ pub fn stream_names(offset: i64) -> Request<response::StreamNames> {
         .with_body(&request::StreamNames { offset, subject: String::new() })
 }
 
+/// The first page of the names of the streams whose subjects overlap with `subject`.
+pub fn stream_names_of(subject: &str) -> Request<response::StreamNames> {
+    Request::new("STREAM.NAMES".to_owned())
+        .with_body(&request::StreamNames { offset: 0, subject: subject.to_owned() })
+}
+
 /// A page of the account's streams.
 pub fn stream_list(offset: i64) -> Request<response::StreamList> {
     Request::new("STREAM.LIST".to_owned()).with_body(&request::StreamList { offset, subject: String::new() })

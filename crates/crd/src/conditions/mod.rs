@@ -98,6 +98,25 @@ pub fn merge(
     changed
 }
 
+/// `SettingsPlausible`, which a resource has only once it has had a `mistake`.
+#[must_use]
+pub fn plausibility(old: &[Condition], mistake: Option<String>) -> Option<Finding> {
+    let type_ = ConditionType::SettingsPlausible;
+    match mistake {
+        Some(message) => Some(finding(type_, false, Reason::LikelyMistake, message)),
+        None => {
+            find(old, type_).map(|_| finding(type_, true, Reason::Plausible, "no likely mistake was found"))
+        }
+    }
+}
+
+/// A message as one line for a column of `kubectl get`.
+#[must_use]
+pub fn column_text(message: &str) -> String {
+    const LENGTH_MAX: usize = 400;
+    message.chars().map(|own| if own.is_control() { ' ' } else { own }).take(LENGTH_MAX).collect()
+}
+
 /// The condition of a type, if it was ever set.
 #[must_use]
 pub fn find(conditions: &[Condition], type_: impl AsRef<str>) -> Option<&Condition> {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
-use super::options::{AssetOptions, once_created};
+use super::options::{AssetOptions, once_applied, once_created};
 use super::parts::{Placement, Republish, Source, Storage};
 use super::span::{NanosOrSpan, Span};
 use super::status::StreamStatus;
@@ -41,10 +41,11 @@ use crate::common::Size;
     printcolumn(name = "Values", type_ = "integer", json_path = ".status.bucket.values"),
     printcolumn(name = "Bytes", type_ = "integer", json_path = ".status.bucket.bytes"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    printcolumn(name = "Message", type_ = "string", json_path = ".status.message"),
     printcolumn(name = "Leader", type_ = "string", json_path = ".status.cluster.leader", priority = 1),
     validation = once_created("!has(oldSelf.spec.bucket) || (has(self.spec.bucket) && self.spec.bucket == oldSelf.spec.bucket)")
         .message("bucket cannot change: restore the old name, or create a new KeyValue"),
-    validation = once_created("(has(self.spec.updateStrategy) && self.spec.updateStrategy != 'InPlace') || !has(self.spec.storage) || !has(oldSelf.spec.storage) || self.spec.storage == oldSelf.spec.storage")
+    validation = once_applied("(has(self.spec.updateStrategy) && self.spec.updateStrategy != 'InPlace') || !has(self.spec.storage) || !has(oldSelf.spec.storage) || self.spec.storage == oldSelf.spec.storage")
         .message("storage cannot change in place: restore it, or set updateStrategy to Recreate, which loses the values")
 )]
 #[serde(rename_all = "camelCase")]
@@ -134,10 +135,11 @@ pub struct KeyValueSpec {
     ),
     printcolumn(name = "Bytes", type_ = "integer", json_path = ".status.bucket.bytes"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    printcolumn(name = "Message", type_ = "string", json_path = ".status.message"),
     printcolumn(name = "Leader", type_ = "string", json_path = ".status.cluster.leader", priority = 1),
     validation = once_created("!has(oldSelf.spec.bucket) || (has(self.spec.bucket) && self.spec.bucket == oldSelf.spec.bucket)")
         .message("bucket cannot change: restore the old name, or create a new ObjectStore"),
-    validation = once_created("(has(self.spec.updateStrategy) && self.spec.updateStrategy != 'InPlace') || !has(self.spec.storage) || !has(oldSelf.spec.storage) || self.spec.storage == oldSelf.spec.storage")
+    validation = once_applied("(has(self.spec.updateStrategy) && self.spec.updateStrategy != 'InPlace') || !has(self.spec.storage) || !has(oldSelf.spec.storage) || self.spec.storage == oldSelf.spec.storage")
         .message("storage cannot change in place: restore it, or set updateStrategy to Recreate, which loses the objects")
 )]
 #[serde(rename_all = "camelCase")]

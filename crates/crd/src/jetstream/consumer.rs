@@ -6,7 +6,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::options::{AssetOptions, once_created};
+use super::options::{AssetOptions, once_applied, once_created};
 use super::span::Span;
 use super::status::ConsumerStatus;
 
@@ -53,6 +53,7 @@ use super::status::ConsumerStatus;
     printcolumn(name = "Ack Pending", type_ = "integer", json_path = ".status.state.ackPending"),
     printcolumn(name = "Problem", type_ = "string", json_path = ".status.state.problem"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    printcolumn(name = "Message", type_ = "string", json_path = ".status.message"),
     printcolumn(name = "Leader", type_ = "string", json_path = ".status.cluster.leader", priority = 1),
     validation = once_created("!has(oldSelf.spec.streamName) || (has(self.spec.streamName) && self.spec.streamName == oldSelf.spec.streamName)")
         .message("streamName cannot change: restore it, or create a new Consumer"),
@@ -60,7 +61,7 @@ use super::status::ConsumerStatus;
         .message("durableName cannot change: restore it, or create a new Consumer"),
     validation = once_created("!has(oldSelf.spec.name) || (has(self.spec.name) && self.spec.name == oldSelf.spec.name)")
         .message("name cannot change: restore it, or create a new Consumer"),
-    validation = once_created("(has(self.spec.updateStrategy) && self.spec.updateStrategy != 'InPlace') || ((!has(self.spec.deliverPolicy) || !has(oldSelf.spec.deliverPolicy) || self.spec.deliverPolicy == oldSelf.spec.deliverPolicy) && (!has(self.spec.ackPolicy) || !has(oldSelf.spec.ackPolicy) || self.spec.ackPolicy == oldSelf.spec.ackPolicy || (self.spec.ackPolicy.startsWith('flow') && oldSelf.spec.ackPolicy.startsWith('flow'))) && (!has(self.spec.replayPolicy) || !has(oldSelf.spec.replayPolicy) || self.spec.replayPolicy == oldSelf.spec.replayPolicy) && (!has(self.spec.memStorage) || !has(oldSelf.spec.memStorage) || self.spec.memStorage == oldSelf.spec.memStorage))")
+    validation = once_applied("(has(self.spec.updateStrategy) && self.spec.updateStrategy != 'InPlace') || ((!has(self.spec.deliverPolicy) || !has(oldSelf.spec.deliverPolicy) || self.spec.deliverPolicy == oldSelf.spec.deliverPolicy) && (!has(self.spec.ackPolicy) || !has(oldSelf.spec.ackPolicy) || self.spec.ackPolicy == oldSelf.spec.ackPolicy || (self.spec.ackPolicy.startsWith('flow') && oldSelf.spec.ackPolicy.startsWith('flow'))) && (!has(self.spec.replayPolicy) || !has(oldSelf.spec.replayPolicy) || self.spec.replayPolicy == oldSelf.spec.replayPolicy) && (!has(self.spec.memStorage) || !has(oldSelf.spec.memStorage) || self.spec.memStorage == oldSelf.spec.memStorage))")
         .message("deliverPolicy, ackPolicy, replayPolicy and memStorage cannot change in place: restore them, or set updateStrategy to Recreate")
 )]
 #[serde(rename_all = "camelCase")]
@@ -108,6 +109,7 @@ pub struct ConsumerSpec {
     pub max_deliver: Option<i64>,
     /// Ack wait for each successive delivery. Overrides ackWait.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 10_000))]
     pub backoff: Vec<Span>,
     /// Delivers only messages that match this subject.
     #[serde(default, skip_serializing_if = "String::is_empty")]

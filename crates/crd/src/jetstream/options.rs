@@ -16,6 +16,15 @@ pub(super) fn once_created(rule: &str) -> kube::core::Rule {
     kube::core::Rule::new(format!("({never_created}) || {rule}"))
 }
 
+/// A transition rule for a field that the operator itself never changes in place. It is waived while the status shows
+/// that the old spec is not applied, so that a refused change can be reverted.
+pub(super) fn once_applied(rule: &str) -> kube::core::Rule {
+    let is_unapplied = "has(oldSelf.status) && (has(oldSelf.status.lastError) || has(oldSelf.status.plan))";
+    once_created(&format!("({is_unapplied} && {IS_IN_PLACE}) || {rule}"))
+}
+
+const IS_IN_PLACE: &str = "(!has(self.spec.updateStrategy) || self.spec.updateStrategy == 'InPlace')";
+
 /// Connection settings and management policies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]

@@ -12,6 +12,9 @@ use crate::common::{DAYS_AND_WEEKS, DurationError};
 /// What the API server lets through.
 const PATTERN: &str = r"^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$";
 
+/// The API server needs a bound to accept the rule.
+const LENGTH_MAX: usize = 64;
+
 /// A span of time as Go writes it, with days and weeks; empty for unset.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -53,7 +56,10 @@ impl JsonSchema for Span {
     }
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        json_schema!({ "type": "string", "pattern": PATTERN })
+        // Unlike a pattern, a rule has a message.
+        let message = "write a duration with the units ns, us, ms, s, m, h, d or w, such as 30s, 1h30m or 7d";
+        let rule = serde_json::json!({ "rule": format!("self.matches(r'{PATTERN}')"), "message": message });
+        json_schema!({ "type": "string", "maxLength": LENGTH_MAX, "x-kubernetes-validations": [rule] })
     }
 }
 

@@ -25,6 +25,9 @@ pub struct Report {
     /// Error of the last reconcile. Cleared on success.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub last_error: String,
+    /// What needs attention. Absent if nothing does.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub message: String,
     /// Hash of the configuration that was last applied.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub last_applied_hash: String,

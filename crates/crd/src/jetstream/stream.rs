@@ -6,7 +6,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::options::{AssetOptions, once_created};
+use super::options::{AssetOptions, once_applied, once_created};
 use super::parts::{Placement, Republish, Source, Storage, SubjectTransform};
 use super::span::{Sequence, Span};
 use super::status::StreamStatus;
@@ -48,6 +48,7 @@ use crate::common::Size;
     printcolumn(name = "Messages", type_ = "integer", json_path = ".status.state.messages"),
     printcolumn(name = "Bytes", type_ = "integer", json_path = ".status.state.bytes"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    printcolumn(name = "Message", type_ = "string", json_path = ".status.message"),
     printcolumn(name = "Consumers", type_ = "integer", json_path = ".status.state.consumers", priority = 1),
     printcolumn(name = "Leader", type_ = "string", json_path = ".status.cluster.leader", priority = 1),
     printcolumn(name = "Retention", type_ = "string", json_path = ".spec.retention", priority = 1),
@@ -55,9 +56,9 @@ use crate::common::Size;
     printcolumn(name = "Replicas", type_ = "integer", json_path = ".spec.replicas", priority = 1),
     validation = once_created("!has(oldSelf.spec.name) || (has(self.spec.name) && self.spec.name == oldSelf.spec.name)")
         .message("name cannot change: restore the old name, or create a new Stream"),
-    validation = once_created("!has(oldSelf.spec.sealed) || !oldSelf.spec.sealed || (has(self.spec.sealed) && self.spec.sealed)")
+    validation = once_applied("!has(oldSelf.spec.sealed) || !oldSelf.spec.sealed || (has(self.spec.sealed) && self.spec.sealed)")
         .message("a sealed stream cannot be unsealed: restore sealed, or create a new Stream"),
-    validation = once_created("(has(self.spec.updateStrategy) && self.spec.updateStrategy != 'InPlace') || !has(self.spec.storage) || !has(oldSelf.spec.storage) || self.spec.storage == oldSelf.spec.storage")
+    validation = once_applied("(has(self.spec.updateStrategy) && self.spec.updateStrategy != 'InPlace') || !has(self.spec.storage) || !has(oldSelf.spec.storage) || self.spec.storage == oldSelf.spec.storage")
         .message("storage cannot change in place: restore it, or set updateStrategy to Recreate, which loses the messages")
 )]
 #[serde(rename_all = "camelCase")]

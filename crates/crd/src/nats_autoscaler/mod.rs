@@ -50,17 +50,18 @@ pub const REPLICAS_MAX: i32 = 10_000;
     printcolumn(name = "Wait", type_ = "string", json_path = ".status.wait"),
     printcolumn(name = "Limit", type_ = "string", json_path = ".status.limitedBy"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    printcolumn(name = "Message", type_ = "string", json_path = ".status.message"),
     printcolumn(
         name = "Reason",
         type_ = "string",
         json_path = r#".status.conditions[?(@.type=="ScalingActive")].reason"#,
         priority = 1
-    )
+    ),
+    validation = Rule::new("has(oldSelf.status) && !has(oldSelf.status.desiredReplicas) && has(oldSelf.status.conditions) || self.spec.scaleTargetRef == oldSelf.spec.scaleTargetRef")
+        .message("scaleTargetRef cannot change once the target was found: restore the old value, or create a new NatsAutoscaler")
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("self.scaleTargetRef == oldSelf.scaleTargetRef")
-        .message("scaleTargetRef cannot change: restore the old value, or create a new NatsAutoscaler"),
     validation = Rule::new("self.minReplicas <= self.maxReplicas")
         .message("minReplicas must not be above maxReplicas"),
     validation = Rule::new("!has(self.idleReplicas) || self.idleReplicas <= self.minReplicas")
@@ -79,7 +80,7 @@ pub const REPLICAS_MAX: i32 = 10_000;
         .message("schedule: minReplicas must not be above maxReplicas")
 )]
 pub struct NatsAutoscalerSpec {
-    /// The workload to scale, in this namespace. Immutable.
+    /// The workload to scale, in this namespace. Immutable once it was found.
     pub scale_target_ref: TargetRef,
     /// Minimum number of replicas while there is work.
     #[serde(default = "one")]

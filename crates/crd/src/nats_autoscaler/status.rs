@@ -28,6 +28,9 @@ pub struct NatsAutoscalerStatus {
     /// What keeps the replicas from following the load, such as `MaxReplicas` or `FailingJobs`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limited_by: Option<String>,
+    /// What needs attention. Absent if nothing does.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub message: String,
     /// The latest reading of each source.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]

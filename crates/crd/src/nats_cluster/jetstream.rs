@@ -311,10 +311,10 @@ pub struct AccountJetStream {
     /// Whether the account may have streams.
     #[serde(default = "default_true")]
     pub enabled: bool,
-    /// Maximum total size of memory streams.
+    /// Maximum total size of memory streams. Every replica counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_memory: Option<Size>,
-    /// Maximum total size of file streams.
+    /// Maximum total size of file streams. Every replica counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_file: Option<Size>,
     /// Maximum number of streams.

@@ -76,6 +76,10 @@ pub const REPLICAS_MAX: i32 = 35;
         .message("serverNamePrefix cannot change in a replicated JetStream cluster, because members are identified by name: restore the old value"),
     validation = Rule::new("!has(oldSelf.status) || !has(oldSelf.status.metaGroup) || !has(self.spec.jetstream) || !has(oldSelf.spec.jetstream) || (has(self.spec.jetstream.domain) ? self.spec.jetstream.domain : '') == (has(oldSelf.spec.jetstream.domain) ? oldSelf.spec.jetstream.domain : '') || !(has(oldSelf.spec.gateway) || has(oldSelf.spec.leafnodes) && has(oldSelf.spec.leafnodes.remotes) && oldSelf.spec.leafnodes.remotes.exists(r, has(r.account) && r.account == oldSelf.spec.auth.systemAccount))")
         .message("jetstream.domain cannot change in a cluster with a gateway or a leafnode remote for the system account, because it would leave their meta group: restore the old value"),
+    validation = no_volume_shrinks()
+        .message("a volume cannot shrink: set storage.volume.size to the size of the PVCs or more (10Gi when it is unset)"),
+    validation = Rule::new("!has(oldSelf.spec.jetstream) || !has(oldSelf.spec.jetstream.encryption) || !has(self.spec.jetstream) || has(self.spec.jetstream.encryption) || has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == 'Stalled' && c.status == 'True') && (!has(oldSelf.status.config) || has(oldSelf.status.config.encrypted) && !oldSelf.status.config.encrypted)")
+        .message("jetstream.encryption cannot be removed, because the stored data would become unreadable: restore it"),
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$') && size(self.metadata.name) <= 40")
         .message("choose a metadata.name of at most 40 lower-case letters, digits and dashes that starts with a letter: Services and pods are named after it")
 )]
@@ -124,11 +128,7 @@ pub const REPLICAS_MAX: i32 = 35;
     validation = Rule::new("!has(self.clients.noAuthUser) || self.auth.allowAnonymous")
         .message("clients.noAuthUser lets clients in without a password: set auth.allowAnonymous to true as well, or remove noAuthUser"),
     validation = Rule::new("!has(oldSelf.jetstream) || !has(self.jetstream) || has(self.storage.ephemeral) == has(oldSelf.storage.ephemeral)")
-        .message("storage cannot change between volume and ephemeral while JetStream is configured, because messages would be lost: remove jetstream first, or create a new NatsCluster"),
-    validation = Rule::new("!has(oldSelf.jetstream) || !has(self.jetstream) || has(self.storage.ephemeral) || has(oldSelf.storage.ephemeral) || (!has(self.storage.volume) ? quantity('10Gi') : type(self.storage.volume.size) == int ? quantity('0').add(int(self.storage.volume.size)) : quantity(self.storage.volume.size)).compareTo(!has(oldSelf.storage.volume) ? quantity('10Gi') : type(oldSelf.storage.volume.size) == int ? quantity('0').add(int(oldSelf.storage.volume.size)) : quantity(oldSelf.storage.volume.size)) >= 0")
-        .message("a volume cannot shrink: set storage.volume.size to the old size or more (10Gi when it was unset)"),
-    validation = Rule::new("!has(oldSelf.jetstream) || !has(oldSelf.jetstream.encryption) || !has(self.jetstream) || has(self.jetstream.encryption)")
-        .message("jetstream.encryption cannot be removed, because the stored data would become unreadable: restore it")
+        .message("storage cannot change between volume and ephemeral while JetStream is configured, because messages would be lost: remove jetstream first, or create a new NatsCluster")
 )]
 pub struct NatsClusterSpec {
     /// Number of servers. Use 3 or 5 for replicated streams. With JetStream, lowering it first moves streams
@@ -361,6 +361,23 @@ const fn default_replicas() -> i32 {
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]
 const fn is_false(value: &bool) -> bool {
     !*value
+}
+
+/// Refuses to lower the size below that of a bound PVC. A size that never took effect can be corrected.
+fn no_volume_shrinks() -> kube::core::Rule {
+    let size = |object: &str| {
+        let volume = format!("{object}.spec.storage.volume");
+        format!(
+            "(!has({volume}) ? quantity('10Gi') : type({volume}.size) == int ? quantity('0').add(int({volume}.size)) : quantity({volume}.size))"
+        )
+    };
+    let (new, old) = (size("self"), size("oldSelf"));
+    kube::core::Rule::new(format!(
+        "!has(oldSelf.spec.jetstream) || !has(self.spec.jetstream) || has(self.spec.storage.ephemeral) \
+         || has(oldSelf.spec.storage.ephemeral) || !has(oldSelf.status) || !has(oldSelf.status.volumes) \
+         || {new}.compareTo({old}) >= 0 || !oldSelf.status.volumes.exists(v, has(v.requested) && has(v.capacity) \
+         && {new}.isLessThan(quantity(v.requested)) && {new}.isLessThan(quantity(v.capacity)))"
+    ))
 }
 
 impl NatsClusterSpec {

@@ -285,6 +285,9 @@ pub struct ConfigStatus {
     /// When the configuration became pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pending_since: Option<Time>,
+    /// Whether a configuration with jetstream.encryption has ever been written.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encrypted: Option<bool>,
 }
 
 /// A certificate in use.
@@ -341,9 +344,11 @@ pub struct Volume {
     pub claim: String,
     /// Requested size.
     #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[schemars(length(max = 64))]
     pub requested: String,
     /// Actual size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
     pub capacity: Option<String>,
     /// `Bound`, `Pending`, `Resizing`, `FileSystemPending` or `Lost`.
     #[serde(default, skip_serializing_if = "String::is_empty")]

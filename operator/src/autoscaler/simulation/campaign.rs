@@ -122,10 +122,26 @@ fn scenario(seed: u64) -> (Scenario, String) {
     if let Some(window) = pick(random, &[None, Some("0s"), Some("30s")]) {
         scenario.spec["behavior"] = json!({"scaleDown": {"stabilizationWindow": window}});
     }
+    add_operations(&mut scenario, random);
     let Scenario { workers, batches, max_deliver, faults, .. } = &scenario;
     let text =
         format!("{measure} {kind} {mix:?} {workers:?} {poisoned} {batches:.1?} {max_deliver:?} {faults:.0?}");
     (scenario, text)
+}
+
+/// Adds what operators do to a workload, and a minimum.
+fn add_operations(scenario: &mut Scenario, random: &mut StdRng) {
+    let may_roll = scenario.kind() == "Deployment";
+    for fault in [Fault::Rollout, Fault::BadImage, Fault::NodesFull(random.random_range(1..6)), Fault::Pause]
+    {
+        if random.random_bool(0.3) && (may_roll || !matches!(fault, Fault::Rollout | Fault::BadImage)) {
+            let start = random.random_range(0.0..4.0 * PHASE);
+            scenario.faults.push((start..start + random.random_range(0.0..PHASE), fault));
+        }
+    }
+    scenario.spec["minReplicas"] = json!(random.random_range(1..3));
+    // Such a source never scales to zero for long.
+    scenario.needs_worker = scenario.spec["idleReplicas"] == 1 && random.random_bool(0.5);
 }
 
 fn run(seeds: Range<u64>) {

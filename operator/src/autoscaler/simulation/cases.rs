@@ -273,3 +273,72 @@ fn a_buffer_in_the_client_needs_a_rate_target_or_a_grace_period_that_drains_it()
             .all(|run| run.totals.killed == 0 && run.in_time() == 1.0)
     );
 }
+
+#[test]
+fn a_rollout_changes_no_demand() {
+    let failing = || Scenario {
+        batches: vec![(0.0, 10_000, poison(0.5))],
+        max_deliver: Some(5),
+        must_keep_up: false,
+        ..Scenario::new(start_within())
+    };
+    let busy = || Scenario {
+        rate: Box::new(|_| 5.0),
+        must_keep_up: false,
+        ..Scenario::new(consumer("pullUtilizationPercent", json!(70)))
+    };
+    for (name, base) in [("failing", &failing as &dyn Fn() -> Scenario), ("busy", &busy)] {
+        let most = |faults| {
+            let mut scenario = Scenario { faults, ..base() };
+            scenario.spec["maxReplicas"] = json!(100);
+            let late = runs(&scenario).flat_map(|run| run.polls).filter(|(at, _)| *at > 200.0);
+            late.map(|(_, decision)| decision.desired).max().unwrap()
+        };
+        for fault in [Fault::Rollout, Fault::BadImage] {
+            let (with, without) = (most(vec![(200.0..600.0, fault)]), most(Vec::new()));
+            assert!(with <= without * 5 / 4, "{name}, {fault:?}: {with} instead of {without}");
+        }
+    }
+}
+
+#[test]
+fn pending_pods_do_not_raise_the_demand() {
+    for source in [start_within(), consumer("pullUtilizationPercent", json!(70))] {
+        let mut scenario = Scenario {
+            batches: vec![(0.0, 200, good(2.0))],
+            rate: Box::new(|_| 2.0),
+            faults: vec![(0.0..600.0, Fault::NodesFull(5))],
+            ..Scenario::new(source)
+        };
+        scenario.spec["maxReplicas"] = json!(100);
+        for run in runs(&scenario) {
+            assert!(run.replicas_at(590.0) <= 10, "{}: {}", scenario.spec, run.replicas_at(590.0));
+        }
+    }
+}
+
+#[test]
+fn a_steady_load_settles_with_every_client() {
+    let changes = [Client::Fetch, Client::Prefetch(1), Client::Prefetch(10)].map(|client| {
+        let mut scenario = Scenario { seconds: 1200.0, ..trace(start_within(), |_, _| (1.1, good(2.0))) };
+        scenario.workers.client = client;
+        let count = |run: Run| {
+            let steps = run.polls.windows(2).filter(|two| two[0].0 > 360.0);
+            steps.filter(|two| two[0].1.desired != two[1].1.desired).count()
+        };
+        Vec::from_iter(runs(&scenario).map(count))
+    });
+    assert!(changes.iter().flatten().all(|count| *count <= 7), "in 14 minutes: {changes:?}");
+}
+
+#[test]
+fn a_source_that_only_a_worker_creates_gets_its_minimum_after_a_pause() {
+    let mut scenario = Scenario {
+        needs_worker: true,
+        faults: vec![(100.0..200.0, Fault::Pause)],
+        ..Scenario::new(start_within())
+    };
+    (scenario.spec["minReplicas"], scenario.spec["idleReplicas"]) = (json!(2), json!(2));
+    let run = Run::of(&scenario, 0).unwrap();
+    assert_eq!([10.0, 150.0, 210.0].map(|at| run.replicas_at(at)), [2, 0, 2]);
+}

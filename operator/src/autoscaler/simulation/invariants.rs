@@ -18,6 +18,10 @@ pub(super) struct Invariants {
     active_at: f64,
     /// The publishes, connections and operator restarts up to the last poll.
     counts: (i64, usize, usize),
+    /// The polls in a row that have left jobs with fewer workers than the minimum.
+    polls_below: u32,
+    /// Whether the poll found pods of two revisions, of which a scale-down may remove any.
+    pub(super) was_rolling: bool,
 }
 
 impl Invariants {
@@ -31,9 +35,14 @@ impl Invariants {
     ) -> Result<(), &'static str> {
         let is_partial =
             world.has(if world.scenario.is_core() { Fault::ServerDown } else { Fault::LeaderChange });
-        if self.harms_a_job(world, removed) {
+        if world.has(Fault::Pause) {
+            *self = Self { active_at: world.now, ..Self::default() };
+            if world.replicas() == 0 { Ok(()) } else { Err("a pause left workers running") }
+        } else if self.lacks_its_minimum(world, plan) {
+            Err("the workload stayed below its minimum")
+        } else if self.harms_a_job(world, removed) {
             Err("a scale-down stopped a worker whose job the servers knew")
-        } else if Self::spares_an_idle_worker(world, decision) {
+        } else if self.spares_an_idle_worker(world, decision) {
             Err("running jobs kept a worker that has none")
         } else if is_partial && world.replicas() < before {
             Err("a partial reading scaled down")
@@ -44,6 +53,15 @@ impl Invariants {
         } else {
             Ok(())
         }
+    }
+
+    /// Whether the workload is below its minimum without being known to be idle.
+    fn lacks_its_minimum(&mut self, world: &World<'_>, plan: &Plan) -> bool {
+        let limits = plan.limits(world.timestamp());
+        let is_needed = world.lacks_source() || world.broker.waiting.len() + world.broker.due.len() > 0;
+        let is_below = is_needed && world.replicas() < limits.min.max(1);
+        self.polls_below = if is_below { self.polls_below + 1 } else { 0 };
+        world.replicas() < limits.idle || self.polls_below > plan.failures_max
     }
 
     fn harms_a_job(&mut self, world: &World<'_>, removed: &[Job]) -> bool {
@@ -58,7 +76,8 @@ impl Invariants {
         let is_pod_known = scenario.reports_jobs
             && workers.client == Client::Fetch
             && workers.slots == 1
-            && matches!(scenario.kind(), "Deployment" | "ReplicaSet" | "StatefulSet");
+            && matches!(scenario.kind(), "Deployment" | "ReplicaSet" | "StatefulSet")
+            && !self.was_rolling;
         // Without job states, only the ack floor shows that some pod has a job that has outlasted the grace period.
         let is_known_to_be_long = |job: &Job| {
             let since = if scenario.reports_jobs {
@@ -72,11 +91,12 @@ impl Invariants {
     }
 
     /// Whether a scale-down is held back although every job's pod is known, and a Deployment has a pod without one.
-    fn spares_an_idle_worker(world: &World<'_>, decision: Decision) -> bool {
+    fn spares_an_idle_worker(&self, world: &World<'_>, decision: Decision) -> bool {
         let pods = Vec::from_iter(world.pods.values().filter(|pod| !pod.is_terminating));
         let held = || world.pods.values().flat_map(|pod| pod.running.iter().chain(&pod.buffer));
         let is_known = world.scenario.reports_jobs
             && world.scenario.kind() == "Deployment"
+            && !self.was_rolling
             && held().all(|job| job.sequence > world.broker.delivered_before_term)
             && world.broker.delayed.values().all(|job| !job.is_abandoned);
         // The replicas never fall below the jobs that have lasted a whole poll, wherever those are.
@@ -112,6 +132,7 @@ impl Invariants {
         let counts = (broker.published.iter().sum(), broker.connections, world.operator_restarts);
         if std::mem::replace(&mut self.counts, counts) != counts
             || is_partial
+            || world.lacks_source()
             || broker.waiting.len() + broker.in_flight > 0
         {
             self.active_at = world.now;

@@ -33,6 +33,7 @@ impl Run {
         let is_verbose = std::env::var_os("MYELIN_SEED").is_some();
         while world.now < scenario.seconds {
             let before = world.replicas();
+            invariants.was_rolling = world.is_rolling();
             let decision = operator.poll(&mut world);
             if is_verbose {
                 eprintln!("{} {decision:?}", world.describe());

@@ -3,7 +3,7 @@
 use crd::NatsAutoscaler;
 use kube::api::{ApiResource, GroupVersionKind};
 
-use super::scenario::Scenario;
+use super::scenario::{Fault, Scenario};
 use super::world::World;
 use crate::autoscaler::decide::{self, Absence, Decision, Known};
 use crate::autoscaler::idle::Survey;
@@ -34,21 +34,29 @@ impl Operator {
             self.memory = None;
         }
         let (object, now, current) = (&self.object, world.timestamp(), world.replicas());
+        self.plan.paused = world.has(Fault::Pause).then_some(Some(0));
+        let reference = &object.spec.scale_target_ref;
+        let resource =
+            ApiResource::from_gvk(&GroupVersionKind::gvk(reference.group(), "v1", &reference.kind));
+        let target = Target {
+            resource,
+            wanted: current,
+            present: world.count(|_| true),
+            selector: None,
+            version: None,
+        };
+        let pending = world.count(|pod| pod.scheduled_at.is_none());
         let memory = self.memory.get_or_insert_with(|| report::restore(object.status.as_ref(), now, current));
         let (source, track) =
             (&object.spec.sources[0], &mut memory.follow(now, &object.spec.sources)[0].track);
         let sources = vec![match world.read(source) {
-            Some(reading) => Known::of(source, track, &reading, current),
+            _ if world.lacks_source() => Known::Unknown(Absence::Missing, "no such source".to_owned()),
+            Some(reading) => Known::of(source, track, &reading, target.size(pending)),
             None => Known::Unknown(Absence::Failed, "no leader".to_owned()),
         }];
         let mut decision = decide::decide(&self.plan, now, current, &sources, memory);
         let running = decide::running(&sources);
         if decision.desired < current && Survey::is_needed(object, running) {
-            let reference = &object.spec.scale_target_ref;
-            let resource =
-                ApiResource::from_gvk(&GroupVersionKind::gvk(reference.group(), "v1", &reference.kind));
-            let target =
-                Target { resource, wanted: current, present: current, selector: None, version: None };
             let survey = Survey::of(object, &target, world.list_pods(), world.list_jobs());
             decision = survey.restrict(decision, &target, running, self.plan.limits(now));
             if decision.desired < current {
@@ -61,6 +69,7 @@ impl Operator {
         }
         let outcome = Outcome {
             current: Some(current),
+            pending,
             sources,
             decision: Some(decision),
             scaled,

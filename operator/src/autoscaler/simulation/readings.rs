@@ -7,7 +7,7 @@ use api::jetstream::consumer::{AckPolicy, ConsumerInfo};
 use api::jetstream::jobs::{Jobs, Worker};
 use crd::nats_autoscaler::source::Source;
 use k8s_openapi::api::core::v1::{self as core, PodCondition, PodIP};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ManagedFieldsEntry, Time};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ManagedFieldsEntry, OwnerReference, Time};
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 
@@ -146,6 +146,9 @@ impl World<'_> {
             let mut object = core::Pod::default();
             object.metadata.name = Some(format!("{id}-{}", pod.ordinal));
             object.metadata.deletion_timestamp = pod.is_terminating.then(|| Time(self.timestamp()));
+            object
+                .owner_references_mut()
+                .push(OwnerReference { name: pod.revision.to_string(), ..Default::default() });
             object.annotations_mut().insert(COST.to_owned(), pod.cost.to_string());
             let manager = Some(crd::FIELD_MANAGER.to_owned());
             object.managed_fields_mut().push(ManagedFieldsEntry { manager, ..Default::default() });

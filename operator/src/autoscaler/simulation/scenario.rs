@@ -47,6 +47,14 @@ pub(super) enum Fault {
     OperatorRestart,
     /// A worker loses its jobs and starts again.
     WorkerCrash,
+    /// The pods are replaced, with a quarter more of them meanwhile.
+    Rollout,
+    /// The pods of a rollout stay Pending, as with a mistyped image.
+    BadImage,
+    /// Only this many pods can be scheduled.
+    NodesFull(usize),
+    /// The autoscaler holds the target at zero.
+    Pause,
 }
 
 /// Draws a job's work when it first starts, from the time and the number of running jobs.
@@ -70,6 +78,8 @@ pub(super) struct Scenario {
     pub(super) must_keep_up: bool,
     /// The servers report the states and workers of jobs.
     pub(super) reports_jobs: bool,
+    /// The source exists only while a worker is connected.
+    pub(super) needs_worker: bool,
 }
 
 /// On SIGTERM, a worker takes no more jobs and finishes those that it holds.
@@ -109,6 +119,7 @@ impl Scenario {
             max_ack_pending: None,
             must_keep_up: true,
             reports_jobs: true,
+            needs_worker: false,
         }
     }
 

@@ -8,6 +8,8 @@ use rand::{Rng, SeedableRng};
 use super::scenario::{Client, DEADLINE, Fault, Scenario, Work, exponential};
 
 pub(super) const SERVERS: usize = 3;
+/// The seconds for which a new pod of a rollout runs before it replaces an old one.
+const MIN_READY: f64 = 20.0;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Job {
@@ -33,6 +35,10 @@ pub(super) struct Pod {
     pub(super) ordinal: usize,
     pub(super) cost: i32,
     pub(super) is_terminating: bool,
+    /// The number of rollouts before its creation.
+    pub(super) revision: usize,
+    /// `None` while it is Pending.
+    pub(super) scheduled_at: Option<f64>,
     /// `None` while it starts.
     pub(super) connection: Option<usize>,
     pub(super) running: Vec<Job>,
@@ -101,6 +107,9 @@ pub(super) struct World<'a> {
     /// By a number that is never reused.
     pub(super) pods: BTreeMap<usize, Pod>,
     pub(super) operator_restarts: usize,
+    /// The target's `spec.replicas`.
+    replicas: i32,
+    revision: usize,
     running: usize,
     totals: Totals,
     /// By time, whose bits sort like its value, and serial number.
@@ -117,6 +126,8 @@ impl<'a> World<'a> {
             broker: Broker::default(),
             pods: BTreeMap::new(),
             operator_restarts: 0,
+            replicas: 0,
+            revision: 0,
             running: 0,
             totals: Totals::default(),
             events: BTreeMap::new(),
@@ -132,8 +143,21 @@ impl<'a> World<'a> {
         world
     }
 
-    pub(super) fn replicas(&self) -> i32 {
-        self.pods.values().filter(|pod| !pod.is_terminating).count() as i32
+    pub(super) const fn replicas(&self) -> i32 {
+        self.replicas
+    }
+
+    /// The number of pods that are not terminating, and have a property.
+    pub(super) fn count(&self, property: impl Fn(&Pod) -> bool) -> i32 {
+        self.pods.values().filter(|pod| !pod.is_terminating && property(pod)).count() as i32
+    }
+
+    pub(super) fn is_rolling(&self) -> bool {
+        self.count(|pod| pod.revision != self.revision) > 0
+    }
+
+    pub(super) fn lacks_source(&self) -> bool {
+        self.scenario.needs_worker && self.count(|pod| pod.connection.is_some()) == 0
     }
 
     pub(super) fn has(&self, fault: Fault) -> bool {
@@ -171,26 +195,61 @@ impl<'a> World<'a> {
         self.totals
     }
 
-    /// Adds or removes pods as the target's controller does. Returns the jobs that the removed ones are running.
+    /// Adds or removes pods as the target's controller does. Returns the jobs that a scale-down has interrupted.
     pub(super) fn scale(&mut self, replicas: i32) -> Vec<Job> {
-        for ordinal in self.replicas()..replicas {
-            self.pods.insert(self.serial, Pod { ordinal: ordinal as usize, ..Pod::default() });
-            self.after(self.scenario.workers.start, Event::Connect(self.serial));
-        }
-        let obeys_costs = matches!(self.scenario.kind(), "Deployment" | "ReplicaSet");
+        let obeys_costs = matches!(self.scenario.kind(), "Deployment" | "ReplicaSet") && !self.is_rolling();
         let mut jobs = Vec::new();
-        for _ in replicas..self.replicas() {
-            let newest_first = self.pods.iter_mut().rev().filter(|(_, pod)| !pod.is_terminating);
-            let (&id, pod) = newest_first
-                .min_by_key(|(_, pod)| obeys_costs.then_some((pod.connection.is_some(), pod.cost)))
-                .unwrap();
-            pod.is_terminating = true;
+        let removed = if replicas == 0 { self.count(|_| true) } else { self.replicas - replicas };
+        for _ in 0..removed {
+            let newest_first = self.pods.iter().rev().filter(|(_, pod)| !pod.is_terminating);
+            let rank = |pod: &Pod| obeys_costs.then_some((pod.connection.is_some(), pod.cost));
+            let (&id, pod) = newest_first.min_by_key(|(_, pod)| rank(pod)).unwrap();
             jobs.extend(&pod.running);
-            self.broker.asking.retain(|other| *other != id);
-            self.after(self.scenario.workers.grace, Event::Kill(id));
-            self.start_next(id);
+            self.terminate(id);
         }
+        self.replicas = replicas;
+        self.roll();
+        self.schedule();
         jobs
+    }
+
+    /// Replaces the old pods that new ones have made unnecessary, and creates the missing ones.
+    fn roll(&mut self) {
+        let (revision, ready_before) = (self.revision, self.now - self.scenario.workers.start - MIN_READY);
+        let is_available =
+            |pod: &Pod| pod.revision != revision || pod.scheduled_at.is_some_and(|at| at <= ready_before);
+        while self.count(is_available) > self.replicas {
+            let mut old = self.pods.iter().filter(|(_, pod)| !pod.is_terminating && pod.revision != revision);
+            self.terminate(*old.next().unwrap().0);
+        }
+        let surge = self.count(|pod| pod.revision != revision).min((self.replicas + 3) / 4);
+        for ordinal in self.count(|_| true)..self.replicas + surge {
+            self.serial += 1;
+            self.pods.insert(self.serial, Pod { ordinal: ordinal as usize, revision, ..Pod::default() });
+        }
+    }
+
+    /// Starts the Pending pods that can start.
+    fn schedule(&mut self) {
+        let room = self.scenario.faults.iter().find_map(|(during, fault)| match fault {
+            Fault::NodesFull(pods) if during.contains(&self.now) => Some(*pods as i32),
+            Fault::BadImage if during.contains(&self.now) => Some(0),
+            _ => None,
+        });
+        let pending = self.pods.iter().filter(|(_, pod)| pod.scheduled_at.is_none());
+        for id in Vec::from_iter(pending.map(|(id, _)| *id)) {
+            if room.is_none_or(|room| self.count(|pod| pod.scheduled_at.is_some()) < room) {
+                self.pods.get_mut(&id).unwrap().scheduled_at = Some(self.now);
+                self.after(self.scenario.workers.start, Event::Connect(id));
+            }
+        }
+    }
+
+    fn terminate(&mut self, id: usize) {
+        self.pods.get_mut(&id).unwrap().is_terminating = true;
+        self.broker.asking.retain(|other| *other != id);
+        self.after(self.scenario.workers.grace, Event::Kill(id));
+        self.start_next(id);
     }
 
     pub(super) fn advance(&mut self, seconds: f64) {
@@ -252,6 +311,11 @@ impl<'a> World<'a> {
                 (self.broker.finished, self.broker.delivered_before_term) = (0, self.broker.delivered)
             }
             Fault::OperatorRestart => self.operator_restarts += 1,
+            Fault::Rollout | Fault::BadImage => {
+                self.revision += 1;
+                self.roll();
+            }
+            Fault::NodesFull(_) | Fault::Pause => {}
             Fault::WorkerCrash if connected.is_empty() => {}
             Fault::WorkerCrash => {
                 let id = connected[self.random.random_range(0..connected.len())];
@@ -275,7 +339,8 @@ impl<'a> World<'a> {
             .chain(&pod.buffer)
             .for_each(|job| self.retry(Job { is_abandoned: true, ..*job }, self.scenario.ack_wait));
         if !pod.is_terminating {
-            self.pods.insert(id, Pod { ordinal: pod.ordinal, cost: pod.cost, ..Pod::default() });
+            let Pod { ordinal, cost, revision, scheduled_at, .. } = pod;
+            self.pods.insert(id, Pod { ordinal, cost, revision, scheduled_at, ..Pod::default() });
             self.after(self.scenario.workers.start, Event::Connect(id));
         }
     }

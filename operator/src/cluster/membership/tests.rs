@@ -167,7 +167,11 @@ impl Cluster {
     }
 
     fn recover(&self, claim: &Pvc, class: Option<&str>) -> Option<Result<(), String>> {
-        let step = recovery::next(&self.servers, std::slice::from_ref(claim), class, Some(&self.health()))?;
+        let volume = crd::nats_cluster::jetstream::Volume {
+            storage_class_name: class.map(str::to_owned),
+            ..Default::default()
+        };
+        let step = recovery::next(&self.servers, std::slice::from_ref(claim), &volume, Some(&self.health()))?;
         Some(match step {
             Recovery::Replace(..) => Ok(()),
             Recovery::Wait(text) => Err(text),

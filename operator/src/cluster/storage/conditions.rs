@@ -1,10 +1,13 @@
 //! The conditions that depend on the PVCs. Pure.
 
-use crd::conditions::{ConditionType, Finding, Reason, Status, finding};
+use crd::common::quantity_bytes;
+use crd::conditions::{self, ConditionType, Finding, Reason, Status, finding};
 
 use super::Outcome;
 use super::expansion::Growth;
 use crate::cluster::observed::Observed;
+
+const VOLUME_BYTES_MIN: i64 = 1 << 20;
 
 /// `Progressing`, during a PVC replacement.
 #[must_use]
@@ -50,7 +53,7 @@ pub fn expanded(observed: &Observed<'_>, outcome: &Outcome, has_failed: bool) ->
             false,
             Reason::NotSupported,
             format!(
-                "{claim} cannot grow to {size}: {problem}; set allowVolumeExpansion on the storage class"
+                "{claim} cannot grow to {size}: {problem}; set allowVolumeExpansion on the storage class, or restore storage.volume.size"
             ),
         ),
         Growth::Larger(claims) => condition(
@@ -62,6 +65,16 @@ pub fn expanded(observed: &Observed<'_>, outcome: &Outcome, has_failed: bool) ->
             ),
         ),
     }
+}
+
+/// `SettingsPlausible`, for a size that has probably lost its unit.
+#[must_use]
+pub fn plausible(observed: &Observed<'_>) -> Option<Finding> {
+    let size = observed.volume().map(|volume| volume.size);
+    let tiny = size.filter(|size| quantity_bytes(size).is_some_and(|bytes| bytes < VOLUME_BYTES_MIN));
+    let mistake = tiny
+        .map(|size| format!("storage.volume.size is {size}, which is less than 1Mi: add a unit, as in 10Gi"));
+    conditions::plausibility(observed.cluster.status.as_ref().map_or(&[], |own| &own.conditions), mistake)
 }
 
 /// Names the PVCs that do not have the storage class of the spec, with the way to migrate them.

@@ -82,6 +82,10 @@ fn patch(claim: &Pvc, volume: &Volume) -> Option<Value> {
     {
         wanted.insert(annotation::STORAGE_CLASS.to_owned(), class.clone());
     }
+    // Distinguishes the spec's size from that of a person or an autoresizer.
+    if claim.is_unbound() && quantity_bytes(&claim.requested) == quantity_bytes(&volume.size) {
+        wanted.insert(annotation::STORAGE_SIZE.to_owned(), volume.size.clone());
+    }
     if let Some(annotations) = missing(&wanted, &claim.annotations) {
         change["metadata"]["annotations"] = json!(annotations);
     }
@@ -111,6 +115,7 @@ pub fn capacity(claims: &[Pvc]) -> Option<i64> {
 pub fn template_size(claims: &[Pvc], volume: &Volume) -> String {
     let smallest = claims
         .iter()
+        .filter(|claim| !claim.is_oversized(volume))
         .filter_map(|claim| Some((quantity_bytes(&claim.requested)?, &claim.requested)))
         .min_by_key(|(bytes, _)| *bytes);
     match (smallest, quantity_bytes(&volume.size)) {
@@ -151,7 +156,7 @@ pub fn growth(claims: &[Pvc], volume: &Volume, refused: Option<(String, String)>
         claims.iter().filter(|claim| wanted(claim)).map(|claim| claim.name.clone()).collect()
     };
     let wanted = quantity_bytes(&volume.size);
-    let larger = names(&|claim| quantity_bytes(&claim.requested) > wanted);
+    let larger = names(&|claim| quantity_bytes(&claim.requested) > wanted && !claim.is_oversized(volume));
     if !larger.is_empty() {
         return Growth::Larger(larger);
     }

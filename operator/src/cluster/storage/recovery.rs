@@ -1,5 +1,6 @@
 //! Recreates a pod with a new PVC when the old one cannot be used any more.
 
+use crd::nats_cluster::jetstream::Volume;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::runtime::events::EventType;
 
@@ -25,8 +26,7 @@ pub enum Recovery<'a> {
 /// The next step, if a PVC has to be replaced.
 #[must_use]
 pub fn plan<'a>(observed: &'a Observed<'_>) -> Option<Recovery<'a>> {
-    let class = observed.volume()?.storage_class_name;
-    next(&observed.live.servers, &observed.live.claims, class.as_deref(), observed.raft.as_ref())
+    next(&observed.live.servers, &observed.live.claims, &observed.volume()?, observed.raft.as_ref())
         .or_else(|| after_node_loss(observed))
 }
 
@@ -72,15 +72,16 @@ pub async fn apply(
     }
 }
 
-/// Finds the next PVC to replace. `class` is the storage class in the spec; `health` is `None` for a single
+/// Finds the next PVC to replace. `volume` is from the spec; `health` is `None` for a single
 /// server, whose bound volume is never replaced because it holds the only copy.
 #[must_use]
 pub fn next<'a>(
     servers: &'a [Server],
     claims: &'a [Pvc],
-    class: Option<&str>,
+    volume: &Volume,
     health: Option<&Health>,
 ) -> Option<Recovery<'a>> {
+    let class = volume.storage_class_name.as_deref();
     let steps = servers.iter().filter(|server| !server.stopping).filter_map(|server| {
         let claim = claims.iter().find(|claim| claim.ordinal() == Some(server.ordinal))?;
         if claim.is_unbound() {
@@ -88,10 +89,10 @@ pub fn next<'a>(
                 || class.is_some() && claim.class.as_deref() != class,
                 |requested| requested != class.unwrap_or_default(),
             );
-            return outdated.then_some(Recovery::Replace(
+            return (outdated || claim.is_oversized(volume)).then_some(Recovery::Replace(
                 server,
                 claim,
-                "it never bound and the storage class changed",
+                "it never bound, and its storage class or size has changed",
             ));
         }
         let Some(health) = health.filter(|health| health.span > 1) else {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use config::lang;
 use crd::annotation::CREDENTIALS;
 use crd::conditions::Reason;
-use crd::nats_account::{FINALIZER, Key, NatsAccountStatus};
+use crd::nats_account::{FINALIZER, Key, NatsAccountStatus, QuotaUse};
 use crd::nats_user::{AuthType, Credentials, NatsUserStatus, USER_LABEL};
 use crd::{FIELD_MANAGER, NatsAccount, NatsUser};
 use futures::future::join_all;
@@ -147,6 +147,12 @@ impl Reporter<'_> {
             account_name: admitted.map(|account| account.name.clone()),
             accepted_spec: admitted.map(|account| plan::record(&account.spec)),
             applied_hash,
+            was_accepted: old.was_accepted
+                || admitted.is_some()
+                || object.finalizers().iter().any(|own| own == FINALIZER),
+            quota_use: admitted
+                .and_then(|account| self.quota_use(&account.name).or(old.quota_use))
+                .filter(|own| *own != QuotaUse::default()),
         };
         let generation = object.metadata.generation.unwrap_or_default();
         let (cluster, now) = (&self.observed.cluster.spec, self.observed.now);
@@ -155,6 +161,15 @@ impl Reporter<'_> {
         let defaults = Defaults::of_account(object).condition(&object.spec, cluster, failure.is_none());
         events.extend(status::merge_defaults(&mut status.conditions, defaults, generation, now));
         self.write(object, (&old, &status), &events).await
+    }
+
+    /// `None` if no server has reported on the account.
+    fn quota_use(&self, account: &str) -> Option<QuotaUse> {
+        self.observed
+            .live
+            .servers
+            .iter()
+            .find_map(|server| server.jetstream()?.quota_use.get(account).copied())
     }
 
     /// Returns when the user's credentials next need attention.

@@ -280,3 +280,54 @@ async fn only_the_named_service_account_logs_in_and_only_with_the_clusters_audie
     Client::assert_refused(&world, &token(&world, "other", audience).await).await;
     Client::assert_refused(&world, &token(&world, "orders", "https://kubernetes.default.svc").await).await;
 }
+
+#[tokio::test]
+async fn a_reference_can_be_corrected_until_it_has_taken_effect() {
+    let (home, tenant) = two_namespaces().await;
+    let allow = async |names: Value| {
+        merge::<NatsCluster>(&home, "demo", json!({ "spec": { "allowedNamespaces": { "names": names } } }))
+            .await
+    };
+    allow(json!([tenant.namespace])).await;
+    let (forgotten, mistyped) =
+        (json!({ "clusterRef": { "name": "demo" } }), json!({ "accountRef": { "name": "sohp" } }));
+    apply::<NatsAccount>(&tenant, "shop", forgotten.clone()).await.unwrap();
+    apply::<NatsUser>(&tenant, "web", mistyped.clone()).await.unwrap();
+    until_reason::<NatsAccount>(&tenant, "shop", "ClusterMissing").await;
+    until_reason::<NatsUser>(&tenant, "web", "AccountMissing").await;
+    account(&tenant, "shop", &home, json!({})).await;
+    user(&tenant, "web", "shop", json!({})).await;
+    connect(&home, &tenant, "web").await;
+
+    allow(json!([])).await;
+    until_reason::<NatsAccount>(&tenant, "shop", "GrantMissing").await;
+    until_reason::<NatsUser>(&tenant, "web", "AccountNotReady").await;
+    apply::<NatsAccount>(&tenant, "shop", forgotten).await.unwrap_err();
+    apply::<NatsUser>(&tenant, "web", mistyped).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn a_tenant_sees_its_quota() {
+    let (home, _) = two_namespaces().await;
+    account(&home, "shop", &home, json!({ "jetstream": { "maxFile": 1000 } })).await;
+    user(&home, "web", "shop", json!({})).await;
+    let mut client = connect(&home, &home, "web").await;
+    let sized = |bytes: i64| json!({ "accountRef": { "kind": "NatsAccount", "name": "shop" }, "name": "s", "storage": "file", "maxBytes": bytes });
+    apply::<Stream>(&home, "s", sized(1001)).await.unwrap();
+    crate::jetstream::causes::until_message::<Stream>(&home, "s", "raise the account's maxFile").await;
+    apply::<Stream>(&home, "s", sized(1000)).await.unwrap();
+    until_ready::<Stream>(&home, "s").await;
+    client.send(&format!("SUB ack 1\r\nPUB s ack 400\r\n{}\r\n", "x".repeat(400))).await.unwrap();
+    client.message().await;
+    merge::<NatsCluster>(
+        &home,
+        "demo",
+        json!({ "metadata": { "annotations": { ::crd::annotation::RECONCILE_AT: "1" } } }),
+    )
+    .await;
+    until("the use of the quota", async || {
+        let used = home.api::<NatsAccount>().get("shop").await.unwrap().status?.quota_use?;
+        (used.file_percent == Some(43) && used.memory_percent.is_none()).then_some(())
+    })
+    .await;
+}

@@ -1,5 +1,6 @@
 //! Streams, consumers and buckets: a real API server, a real broker, and the operator between them with its own rights.
 
+pub(crate) mod causes;
 mod faults;
 mod killed;
 mod lifecycle;

@@ -188,7 +188,7 @@ async fn listener_that_names(
                 let _ = stream.get_mut().write_all(info.as_bytes()).await;
                 let (mut inbox, mut line) = (String::new(), String::new());
                 while matches!(stream.read_line(&mut line).await, Ok(1..)) {
-                    if line.starts_with("PUB ") {
+                    if line.starts_with("PUB ") || line.starts_with("HPUB ") {
                         inbox = line.split(' ').nth(2).unwrap_or_default().to_owned();
                     }
                     let _ = tell.send(line.trim_end().to_owned());

@@ -324,6 +324,9 @@ spec:
                 description: The last value of the annotation `myelin.dev/reconcile-at` that was acted on.
                 nullable: true
                 type: string
+              message:
+                description: What needs attention. Absent if nothing does.
+                type: string
               observedGeneration:
                 description: The generation that this status describes.
                 format: int64

@@ -34,9 +34,16 @@ spec:
     - jsonPath: .status.accountName
       name: Account
       type: string
+    - jsonPath: .status.quotaUse.filePercent
+      name: File %
+      type: integer
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .status.quotaUse.memoryPercent
+      name: Memory %
+      priority: 1
+      type: integer
     name: v1alpha1
     schema:
       openAPIV3Schema:
@@ -48,7 +55,7 @@ spec:
               accountName:
                 description: |-
                   Name of the account in NATS. Defaults to `<namespace>_<name>`. Outside the cluster's namespace it must
-                  start with `<namespace>_`. Immutable.
+                  start with `<namespace>_`. Immutable once the cluster has accepted the account.
                 maxLength: 128
                 minLength: 1
                 nullable: true
@@ -107,7 +114,9 @@ spec:
                     type: object
                 type: object
               clusterRef:
-                description: The NatsCluster. In another namespace, it must list this namespace in allowedNamespaces. Immutable.
+                description: |-
+                  The NatsCluster. In another namespace, it must list this namespace in allowedNamespaces. Immutable
+                  once the cluster has accepted the account.
                 properties:
                   name:
                     description: Name of the resource.
@@ -348,11 +357,11 @@ spec:
                     nullable: true
                     type: integer
                   maxFile:
-                    description: Maximum total size of file streams.
+                    description: Maximum total size of file streams. Every replica counts.
                     nullable: true
                     x-kubernetes-int-or-string: true
                   maxMemory:
-                    description: Maximum total size of memory streams.
+                    description: Maximum total size of memory streams. Every replica counts.
                     nullable: true
                     x-kubernetes-int-or-string: true
                   maxStreams:
@@ -416,11 +425,6 @@ spec:
             required:
             - clusterRef
             type: object
-            x-kubernetes-validations:
-            - message: 'clusterRef cannot change, because the streams would stay behind: create another NatsAccount'
-              rule: self.clusterRef == oldSelf.clusterRef
-            - message: 'accountName cannot change, because streams are stored under it: create another NatsAccount'
-              rule: has(self.accountName) == has(oldSelf.accountName) && (!has(self.accountName) || self.accountName == oldSelf.accountName)
           status:
             default:
               observedGeneration: -1
@@ -481,6 +485,24 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              quotaUse:
+                description: The use of its storage quotas. Absent without a quota.
+                nullable: true
+                properties:
+                  filePercent:
+                    description: Percent of jetstream.maxFile.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  memoryPercent:
+                    description: Percent of jetstream.maxMemory.
+                    format: int64
+                    nullable: true
+                    type: integer
+                type: object
+              wasAccepted:
+                description: Whether a cluster has ever accepted the account, so that it may have streams.
+                type: boolean
             type: object
         required:
         - spec
@@ -489,6 +511,10 @@ spec:
         x-kubernetes-validations:
         - message: 'choose a metadata.name of at most 63 lower-case letters, digits and dashes: the NATS account is named after it'
           rule: self.metadata.name.matches('^[a-z0-9-]{1,63}$')
+        - message: 'clusterRef cannot change, because the streams would stay behind: create another NatsAccount'
+          rule: (has(oldSelf.status) && has(oldSelf.status.conditions) && !has(oldSelf.status.acceptedSpec) && !has(oldSelf.status.wasAccepted)) || self.spec.clusterRef == oldSelf.spec.clusterRef
+        - message: 'accountName cannot change, because streams are stored under it: create another NatsAccount'
+          rule: (has(oldSelf.status) && has(oldSelf.status.conditions) && !has(oldSelf.status.acceptedSpec) && !has(oldSelf.status.wasAccepted)) || has(self.spec.accountName) == has(oldSelf.spec.accountName) && (!has(self.spec.accountName) || self.spec.accountName == oldSelf.spec.accountName)
     served: true
     storage: true
     subresources:

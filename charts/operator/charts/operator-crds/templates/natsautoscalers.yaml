@@ -52,6 +52,9 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .status.message
+      name: Message
+      type: string
     - jsonPath: .status.conditions[?(@.type=="ScalingActive")].reason
       name: Reason
       priority: 1
@@ -304,7 +307,7 @@ spec:
                   own deletion costs. A client library's buffer is not visible. Pods without a JetStream job go first in any case.
                 type: boolean
               scaleTargetRef:
-                description: The workload to scale, in this namespace. Immutable.
+                description: The workload to scale, in this namespace. Immutable once it was found.
                 properties:
                   apiVersion:
                     default: apps/v1
@@ -682,8 +685,6 @@ spec:
             - sources
             type: object
             x-kubernetes-validations:
-            - message: 'scaleTargetRef cannot change: restore the old value, or create a new NatsAutoscaler'
-              rule: self.scaleTargetRef == oldSelf.scaleTargetRef
             - message: minReplicas must not be above maxReplicas
               rule: self.minReplicas <= self.maxReplicas
             - message: idleReplicas must not be above minReplicas
@@ -770,6 +771,9 @@ spec:
               limitedBy:
                 description: What keeps the replicas from following the load, such as `MaxReplicas` or `FailingJobs`.
                 nullable: true
+                type: string
+              message:
+                description: What needs attention. Absent if nothing does.
                 type: string
               observedGeneration:
                 description: The generation that this status describes.
@@ -859,6 +863,9 @@ spec:
         - spec
         title: NatsAutoscaler
         type: object
+        x-kubernetes-validations:
+        - message: 'scaleTargetRef cannot change once the target was found: restore the old value, or create a new NatsAutoscaler'
+          rule: has(oldSelf.status) && !has(oldSelf.status.desiredReplicas) && has(oldSelf.status.conditions) || self.spec.scaleTargetRef == oldSelf.spec.scaleTargetRef
     served: true
     storage: true
     subresources:

@@ -1,11 +1,7 @@
 //! Three servers under load and faults. Each scenario ends by comparing every replica with the history of
 //! the clients; see [`testkit::workload`].
 //!
-//! The scenarios also run against nats-server, which does not pass all of them: `docs/testing.md` has
-//! the results. Power loss is in `testing/lossyfs`.
-//!
-//! Those results are from optimised builds on two shared cores, with up to a few thousand messages per
-//! stream. nats-server had its default sync interval, except for the power loss.
+//! The scenarios also run against nats-server, which does not pass all of them. Power loss is in `testing/lossyfs`.
 
 mod lost_majority;
 mod membership;
