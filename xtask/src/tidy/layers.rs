@@ -75,6 +75,19 @@ const ENGINE_LAYERS: &[&[&str]] = &[
     &["handle"],
 ];
 
+/// The layers of a shard, lowest first. A replica can reach the context, but no other replica.
+const SHARD_LAYERS: &[&[&str]] = &[
+    &["addressee", "admission", "agenda", "backoff", "direct_get", "election_log", "sessions", "wal_queue"],
+    &["reopens", "resources"],
+    &["context"],
+    &["refusal", "replica"],
+    &["replicas"],
+    &["departures", "open_blocks", "raft", "reports", "scrub", "space", "tasks"],
+    &["catch_up", "maintenance", "moves", "snapshot_source"],
+    &["lifecycle", "long_work", "spreading"],
+    &["input"],
+];
+
 /// The layers of the file store, lowest first.
 const FILE_STORE_LAYERS: &[&[&str]] =
     &[&["format"], &["files"], &["blocks"], &["query", "runs"], &["checkpoint"], &["recovery"], &["store"]];
@@ -120,6 +133,7 @@ type Token<'a> = (&'a str, usize);
 pub(crate) fn check(files: &Files) -> Vec<Finding> {
     let mut findings = check_layers(files, "broker/src/", BROKER_LAYERS);
     findings.extend(check_layers(files, "crates/engine/src/", ENGINE_LAYERS));
+    findings.extend(check_layers(files, "crates/engine/src/machines/shard/", SHARD_LAYERS));
     findings.extend(check_layers(files, "crates/jetstream/src/stream/", STREAM_LAYERS));
     findings.extend(check_layers(files, "crates/jetstream/src/consumer/", CONSUMER_LAYERS));
     findings.extend(check_layers(files, "crates/store/src/stream/file/", FILE_STORE_LAYERS));
