@@ -25,7 +25,7 @@ const DROPPED_FIELDS: [&str; 20] = [
     "did_create",
     "parallelism",
     "held_back",
-    "num_passed",
+    "num_parked",
 ];
 /// Headers of which only the presence is compared.
 const OPAQUE_HEADERS: [&str; 6] = [

@@ -200,7 +200,7 @@ pub(super) fn warnings(source: &Snapshot, selection: &Selection, target_domain: 
 
 pub(super) fn has_pending(consumer: &ConsumerInfo) -> bool {
     consumer.num_ack_pending > 0
-        || consumer.num_passed > 0
+        || consumer.num_parked > 0
         || consumer.subjects_ack_pending.as_ref().is_some_and(|keys| keys.held_back > 0)
 }
 

@@ -65,7 +65,7 @@ const CONSUMER: [Series; 12] = [
         Some(own.finished as f64)
     }),
     ("naks_total", "counter", "Attempts that have ended with a NAK under the current leader", |own| {
-        Some(own.jobs.as_ref()?.naked as f64)
+        Some(own.jobs.as_ref()?.naks as f64)
     }),
     ("timeouts_total", "counter", "Attempts whose ack wait has ended under the current leader", |own| {
         Some(own.jobs.as_ref()?.timed_out as f64)

@@ -25,7 +25,7 @@ pub struct Jobs {
     /// The longest time since the delivery of a running job.
     pub longest_run: Nanos,
     /// Attempts that have ended with a NAK under the current leader.
-    pub naked: u64,
+    pub naks: u64,
     /// Attempts whose ack wait has ended under the current leader.
     pub timed_out: u64,
     /// The attempts that have ended in the last minutes.

@@ -120,13 +120,13 @@ pub(crate) fn of_consumer(
 
 /// The problem ends with the last job that is being retried. Workers that have gone have a problem of their own.
 fn check_failures(found: &mut Found<'_>, jobs: &Jobs, health: &ConsumerHealth) {
-    let Jobs { recent_attempts: attempts, recent_failures: failures, naked, timed_out, .. } = *jobs;
+    let Jobs { recent_attempts: attempts, recent_failures: failures, naks, timed_out, .. } = *jobs;
     if failures >= FAILURES_MIN
         && failures * 100 >= attempts * FAILING_PERCENT
         && jobs.retrying.count + health.retrying > 0
         && !found.problems.iter().any(|own| matches!(own.kind, Kind::NoReaders | Kind::Stalled))
     {
-        let remedy = if timed_out > naked {
+        let remedy = if timed_out > naks {
             "Most have timed out. Check that the workers run, and raise ack_wait or let them send progress."
         } else {
             "Most have got a NAK. The workers' logs should say why."

@@ -320,7 +320,7 @@ pub struct ConsumerInfo {
     pub subjects_ack_pending: Option<SubjectsAckPending>,
     /// The messages up to `delivered` that it has read but not delivered, unless `subjects_ack_pending` counts them all.
     #[serde(default, skip_serializing_if = "crate::optional::is_zero")]
-    pub num_passed: u64,
+    pub num_parked: u64,
     /// Its health, on request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Box<super::health::ConsumerHealth>>,

@@ -25,7 +25,7 @@ const WORKERS_MAX: usize = 1000;
 pub(super) struct Statistics {
     /// Clients' acks that have committed in this term.
     pub(super) finished: u64,
-    pub(super) naked: u64,
+    pub(super) naks: u64,
     pub(super) timed_out: u64,
     /// The events that the stream has not taken yet, in the order of [`Loss::ALL`].
     pub(super) losses: [u64; Loss::ALL.len()],
@@ -139,7 +139,7 @@ impl Statistics {
                 first => self.oldest_in_state.get_or_insert_default()[at].age_of_held(ctx, state, first),
             },
         });
-        let failed = self.naked + self.timed_out;
+        let failed = self.naks + self.timed_out;
         let recent = self.recent.observe(now, Outcomes { attempts: failed + self.finished, failed });
         Jobs {
             running,
@@ -147,7 +147,7 @@ impl Statistics {
             given_up,
             unknown: state.pending.len() as u64 - running.count - retrying.count - given_up,
             longest_run: now.saturating_since(first_start).into(),
-            naked: self.naked,
+            naks: self.naks,
             timed_out: self.timed_out,
             recent_attempts: recent.attempts,
             recent_failures: recent.failed,

@@ -59,7 +59,7 @@ impl Leader {
             Verb::Ack | Verb::Next(_) => acknowledge(working, ctx, delivery, now),
             Verb::Nak(delay) => {
                 let has_failed = working.nak(ctx, delivery, delay, now);
-                self.statistics.get_or_insert_default().naked += u64::from(has_failed);
+                self.statistics.get_or_insert_default().naks += u64::from(has_failed);
             }
             Verb::Progress => {
                 self.statistics.get_or_insert_default().note_progress(working.state(), sequence);

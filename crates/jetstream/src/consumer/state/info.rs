@@ -37,7 +37,7 @@ pub(crate) fn describe(
         ack_floor,
         num_ack_pending: state.pending.len() as i64,
         num_redelivered: state.num_redelivered(settings.deliver_max) as i64,
-        num_passed: (state.parked.len() - held_back) as u64,
+        num_parked: (state.parked.len() - held_back) as u64,
         paused: paused.is_some(),
         pause_remaining: paused.map_or(Nanos::ZERO, Nanos::from),
         ts: api_time(now),
