@@ -51,8 +51,7 @@ async fn serve(
                 let words: Vec<_> = line.split(' ').collect();
                 match words[..] {
                     ["PING"] => "PONG\r\n".to_owned(),
-                    ["PUB", subject, reply, _] => {
-                        lines.next_line().await.unwrap();
+                    ["PUB", subject, reply, _] | ["HPUB", subject, reply, _, _] => {
                         notify.send(subject.to_owned()).unwrap();
                         match subject.strip_prefix("$JS.API.STREAM.INFO.") {
                             Some(name) => message(reply, "1", &INFO.replace("NAME", name)),
