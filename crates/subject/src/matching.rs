@@ -7,20 +7,32 @@ use crate::subject::{ONE, REST, SEPARATOR, has_empty_token, tokens};
 /// Wildcard tokens in `literal` are ordinary tokens here: a message published to `a.*` reaches the
 /// subscriptions `a.*` and `a.>`, not `a.b`. A literal with an empty token matches nothing.
 pub fn matches(literal: &[u8], pattern: &[u8]) -> bool {
-    if has_empty_token(literal) {
-        return false;
-    }
-    let mut literal = tokens(literal);
-    for token in tokens(pattern) {
-        let Some(published) = literal.next() else { return false };
-        if token == REST {
-            return true;
+    // Both positions are at the start of a token. Most comparisons end in the first bytes.
+    let (mut at, mut pattern) = (0, pattern);
+    loop {
+        match pattern {
+            [b'>'] | [b'>', SEPARATOR, ..] => return !has_empty_token(literal),
+            [b'*'] | [b'*', SEPARATOR, ..] => {
+                at += literal[at..].iter().position(|byte| *byte == SEPARATOR).unwrap_or(literal.len() - at);
+                pattern = &pattern[1..];
+            }
+            _ => {
+                while let [byte, rest @ ..] = pattern
+                    && *byte != SEPARATOR
+                {
+                    if literal.get(at) != Some(byte) {
+                        return false;
+                    }
+                    (at, pattern) = (at + 1, rest);
+                }
+            }
         }
-        if token != ONE && token != published {
-            return false;
+        match (literal.get(at), pattern) {
+            (None, []) => return !has_empty_token(literal),
+            (Some(&SEPARATOR), [_, rest @ ..]) => (at, pattern) = (at + 1, rest),
+            _ => return false,
         }
     }
-    literal.next().is_none()
 }
 
 /// Whether every subject that `subset` matches is matched by `superset` too. Both may hold wildcards.
@@ -120,6 +132,33 @@ mod tests {
         ];
         for (literal, pattern, expected) in table {
             assert_eq!(matches(literal.as_bytes(), pattern.as_bytes()), *expected, "{literal} ~ {pattern}");
+        }
+    }
+
+    #[test]
+    fn every_short_text_matches_as_its_tokens_do() {
+        let mut texts = vec![Vec::new()];
+        for at in 0..156 {
+            texts.extend(b"ab.*>".map(|byte| [&texts[at][..], &[byte]].concat()));
+        }
+        let by_tokens = |literal: &[u8], pattern: &[u8]| {
+            let mut pairs =
+                tokens(literal).map(Some).chain([None]).zip(tokens(pattern).map(Some).chain([None]));
+            let difference = pairs.find(|pair| match *pair {
+                (Some(own), Some(wanted)) => wanted == REST || wanted != ONE && wanted != own,
+                (own, wanted) => own != wanted,
+            });
+            tokens(literal).all(|token| !token.is_empty())
+                && matches!(difference, None | Some((Some(_), Some(REST))))
+        };
+        for literal in &texts {
+            for pattern in &texts {
+                assert_eq!(
+                    matches(literal, pattern),
+                    by_tokens(literal, pattern),
+                    "{literal:?} ~ {pattern:?}"
+                );
+            }
         }
     }
 

@@ -40,14 +40,12 @@ pub fn has_wildcard(subject: &[u8]) -> bool {
 
 /// Whether a token is empty. Such a subject matches nothing.
 pub(crate) fn has_empty_token(subject: &[u8]) -> bool {
-    let mut previous = SEPARATOR;
-    for byte in subject {
-        if *byte == SEPARATOR && previous == SEPARATOR {
-            return true;
-        }
-        previous = *byte;
-    }
-    previous == SEPARATOR
+    let (Some(first), Some(last)) = (subject.first(), subject.last()) else { return true };
+    // Without an early exit, the compiler compares many bytes at once.
+    let pairs = subject.iter().zip(&subject[1..]);
+    pairs.fold(*first == SEPARATOR || *last == SEPARATOR, |found, (a, b)| {
+        found | (*a == SEPARATOR) & (*b == SEPARATOR)
+    })
 }
 
 #[derive(PartialEq, Eq)]
