@@ -46,7 +46,16 @@ func publish(o options) error {
 	if o.shape == "event" {
 		return o.expectEvents(js)
 	}
-	return expectMessages(js, o.stream, o.count)
+	if o.streams == 1 {
+		return expectMessages(js, o.stream, o.count)
+	}
+	for number := range o.streams {
+		share := (o.count + o.streams - 1 - number) / o.streams
+		if err := expectMessages(js, fmt.Sprint(o.stream, number), share); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // read replays and checks the messages that publish stored.

@@ -97,7 +97,11 @@ fn provide_storage(options: &Options) -> Result<Vec<Volume>> {
     let volumes = cluster::NAMES.iter().filter_map(|_| options.volume_mebibytes.map(create));
     let volumes = volumes.collect::<Result<Vec<_>>>()?;
     let paths = volumes.iter().map(|volume| volume.path.clone()).collect();
-    server::STORAGE.get_or_init(|| Storage { volumes: paths, always_syncs: options.always_syncs });
+    server::STORAGE.get_or_init(|| Storage {
+        volumes: paths,
+        always_syncs: options.always_syncs,
+        cores: options.cores,
+    });
     Ok(volumes)
 }
 

@@ -42,6 +42,7 @@ Options:
   --volume-mib N      give each server a model of a cloud volume of this size; needs root and three times that memory
   --volume-in-file    keep the volumes in sparse files in TMPDIR instead of memory
   --always-sync       give both servers sync_interval: always
+  --cores N           let JetStream servers start as many threads as on N cores
   --pin               server and generator on one core each
   --system-calls      count the system calls of the workloads with `perf`, which needs root and slows them
   --clean-stop        stop clusters with SIGTERM instead of SIGKILL, so that an instrumented build writes its profile
@@ -97,7 +98,8 @@ Groups and their cases (default: all but mqtt5, disk, steady, scale, readings an
              service, and deliver-16k js-acks js-interior from above
   mqtt5      mqtt5-qos0 mqtt5-qos1-100 mqtt5-connections
   disk       write-1k-r1 write-1k-r3 write-events write-32k-encrypted write-32k-r3 publishers-8-r1
-             spread-r3 cold-gets cold-replay
+             spread-r3 cold-gets cold-replay streams-48 streams-48-paced beside-nothing beside-import
+             beside-rebuild beside-shrink
   steady     steady-r1-1 steady-r1-256 steady-r1-1k steady-r3-4000 steady-r3-1k steady-r3-64k
              steady-queue steady-workers steady-latency steady-leader-killed
   scale      scale-connections scale-subjects scale-replay
@@ -131,6 +133,7 @@ pub(crate) struct Options {
     pub(crate) volume_mebibytes: Option<u64>,
     pub(crate) volume_backing: Backing,
     pub(crate) always_syncs: bool,
+    pub(crate) cores: Option<u64>,
     pub(crate) counts_system_calls: bool,
     pub(crate) stops_cleanly: bool,
     pub(crate) pin: bool,
@@ -193,6 +196,7 @@ const NO_OPTIONS: Options = Options {
     volume_mebibytes: None,
     volume_backing: Backing::Memory,
     always_syncs: false,
+    cores: None,
     counts_system_calls: false,
     stops_cleanly: false,
     pin: false,
@@ -222,6 +226,7 @@ pub(crate) fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Optio
                     options.cases.extend(find(case)?);
                 }
             }
+            "--cores" => options.cores = Some(count(&name, &value()?)?),
             "--volume-mib" => options.volume_mebibytes = Some(count(&name, &value()?)?),
             "--volume-in-file" => options.volume_backing = Backing::File,
             "--unconfined" => options.settings.is_confined = false,

@@ -39,6 +39,8 @@ pub(crate) struct Storage {
     pub(crate) volumes: Vec<PathBuf>,
     /// Every server gets `sync_interval: always`.
     pub(crate) always_syncs: bool,
+    /// Every server starts as many threads as it would on this many cores.
+    pub(crate) cores: Option<u64>,
 }
 
 /// Which core runs what.
@@ -168,7 +170,9 @@ impl Server {
             let store = directory.path().join("store");
             let sync =
                 if setup == Setup::Synced || storage.always_syncs { "sync_interval: always" } else { "" };
-            let options = setup.options();
+            let is_myelin = !launcher.program.ends_with("nats-server");
+            let shards = storage.cores.filter(|_| is_myelin).map(|cores| format!("\n  shards: {cores}"));
+            let options = setup.options() + &shards.unwrap_or_default();
             config.push_str(&format!("jetstream {{\n  store_dir: {store:?}\n  {sync}\n  {options}\n}}\n"));
         }
         Self::launch(launcher, pod, directory, address, &config)
@@ -325,6 +329,9 @@ impl Server {
 fn spawn(mut command: Command, directory: &Path, pinning: Option<Pinning>) -> Result<Child> {
     let log = File::options().create(true).append(true).open(directory.join("log"))?;
     command.arg("-c").arg(directory.join("server.conf"));
+    if let Some(cores) = STORAGE.get().and_then(|storage| storage.cores) {
+        command.envs(["GOMAXPROCS", "TOKIO_WORKER_THREADS"].map(|name| (name, cores.to_string())));
+    }
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     if let Some(pinning) = pinning {
         Pinning::bind(pinning.server)?;

@@ -373,7 +373,9 @@ fn long_compare_measures_the_disk_cases_on_cloud_volumes() {
         assert!((1.0..10.0).contains(&figure(&results, case, "device bytes per byte")), "{case}");
     }
     // An ack takes at least one request to the device.
-    for case in ["spread-r3", "cold-gets", "cold-replay"] {
+    for case in
+        ["spread-r3", "cold-gets", "cold-replay", "streams-48-paced", "beside-import", "beside-rebuild"]
+    {
         assert!(figure(&results, case, "latency p50") > 800_000.0, "{case}");
     }
 }

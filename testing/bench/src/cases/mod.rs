@@ -32,7 +32,7 @@ use self::shapes::Shape;
 pub(crate) use self::shapes::ShapeSizes;
 use self::transports::Transport;
 pub(crate) use self::workloads::Sizes;
-use self::workloads::Workload;
+use self::workloads::{Neighbour, Workload};
 use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::measure::{Measure, Target};
@@ -273,7 +273,7 @@ const fn write(replicas: usize, setup: Setup, size: u64, subjects: u64) -> Case 
 }
 
 /// Cases for `--volume-mib` or a real cloud volume, which run only when named.
-const DISK: [(&str, Case); 9] = [
+const DISK: [(&str, Case); 15] = [
     ("write-1k-r1", write(1, Setup::JetStream, 1 << 10, 1)),
     ("write-1k-r3", write(3, Setup::JetStream, 1 << 10, 1)),
     ("write-events", write(1, Setup::JetStream, 200, 100_000)),
@@ -283,6 +283,12 @@ const DISK: [(&str, Case); 9] = [
     ("spread-r3", Case::Workload(Workload::Spread)),
     ("cold-gets", Case::Workload(Workload::Cold { step: "get" })),
     ("cold-replay", Case::Workload(Workload::Cold { step: "read" })),
+    ("streams-48", Case::Workload(Workload::ManyStreams { is_paced: false })),
+    ("streams-48-paced", Case::Workload(Workload::ManyStreams { is_paced: true })),
+    ("beside-nothing", Case::Workload(Workload::Beside(Neighbour::Idle))),
+    ("beside-import", Case::Workload(Workload::Beside(Neighbour::Import))),
+    ("beside-rebuild", Case::Workload(Workload::Beside(Neighbour::Rescale([1, 3])))),
+    ("beside-shrink", Case::Workload(Workload::Beside(Neighbour::Rescale([3, 1])))),
 ];
 
 const fn steady(size: usize, window: usize) -> JetStream {

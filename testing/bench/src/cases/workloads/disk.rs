@@ -41,14 +41,33 @@ fn device_bytes_per_byte(rig: &Rig<'_>, before: u64, payload_bytes: u64) -> Resu
     Ok(Measure { name: "device bytes per byte", unit: Unit::Factor, value })
 }
 
-/// A steady load on many streams.
-pub(super) fn spread(rig: &Rig<'_>, settings: &Settings) -> Result<Vec<Measure>> {
-    let (mut session, streams) = (rig.session()?, settings.replicated_streams.div_ceil(5));
-    for name in (0..streams).map(|number| format!("S{number}")) {
+/// Their leaders are wherever the servers put them.
+fn create_streams(rig: &Rig<'_>, count: u64) -> Result<()> {
+    let mut session = rig.session()?;
+    for name in (0..count).map(|number| format!("S{number}")) {
         let config =
             json!({"name": name, "subjects": [format!("{name}.>")], "num_replicas": rig.servers.len()});
         session.request(&format!("$JS.API.STREAM.CREATE.{name}"), &config.to_string())?;
     }
+    Ok(())
+}
+
+/// Messages of 500 bytes go to 48 streams in turn.
+pub(super) fn many_streams(rig: &Rig<'_>, settings: &Settings, is_paced: bool) -> Result<Vec<Measure>> {
+    create_streams(rig, 48)?;
+    let (flags, sizes) = ("-stream S -streams 48 -size 500", &settings.sizes);
+    if is_paced {
+        return rig
+            .run(&format!("publish-paced {flags} -rate 2000 -count {}", sizes.paced_messages))?
+            .latencies();
+    }
+    Ok(rig.run(&format!("publish {flags} -window 200 -count {}", sizes.disk_mebibytes * 512))?.costs())
+}
+
+/// A steady load on many streams.
+pub(super) fn spread(rig: &Rig<'_>, settings: &Settings) -> Result<Vec<Measure>> {
+    let streams = settings.replicated_streams.div_ceil(5);
+    create_streams(rig, streams)?;
     let count = (settings.sizes.disk_mebibytes << 20) / MESSAGE_BYTES;
     let flags =
         format!("-stream S -streams {streams} -count {count} -size {MESSAGE_BYTES} -rate {SPREAD_RATE}");

@@ -3,12 +3,14 @@
 mod disk;
 mod interactive;
 mod jobs;
+mod neighbour;
 mod rig;
 mod scale;
 mod storage;
 
 use anyhow::Result;
 
+pub(crate) use self::neighbour::Neighbour;
 use self::rig::Rig;
 use super::Settings;
 use crate::measure::Measure;
@@ -85,6 +87,10 @@ pub(crate) enum Workload {
     Write { replicas: usize, setup: Setup, size: u64, subjects: u64 },
     /// A steady load on many R3 streams.
     Spread,
+    /// Small messages into 48 R3 streams, pipelined or at a steady rate.
+    ManyStreams { is_paced: bool },
+    /// A quiet R3 stream, while another one does bulk work.
+    Beside(Neighbour),
     /// A step of the driver reads messages that are not cached.
     Cold { step: &'static str },
     /// Very many connections.
@@ -125,6 +131,12 @@ impl Workload {
                 Rig::with_setup(launcher, replicas, setup, |rig| disk::write(rig, settings, size, subjects))
             }
             Self::Spread => Rig::with(launcher, 3, |rig| disk::spread(rig, settings)),
+            Self::ManyStreams { is_paced } => {
+                Rig::with(launcher, 3, |rig| disk::many_streams(rig, settings, is_paced))
+            }
+            Self::Beside(other) => {
+                Rig::with(launcher, 3, |rig| neighbour::quiet_stream(rig, settings, other))
+            }
             Self::Cold { step } => Rig::with(launcher, 1, |rig| disk::cold(rig, settings, step)),
             Self::ScaleConnections => scale::connections(launcher, settings),
             Self::ScaleSubjects => Rig::with(launcher, 1, |rig| scale::subjects(rig, settings)),
