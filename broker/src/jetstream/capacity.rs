@@ -111,7 +111,7 @@ impl Capacity {
         (self.memory / (128 * MIB)).max(1) as usize
     }
 
-    /// `max_buffered_size`, which applies to each shard.
+    /// `max_buffered_size`, for each of this many shards.
     pub(super) fn buffered_bytes(self, options: &Options, shards: usize, payload_max: u64) -> u64 {
         options
             .max_buffered_bytes

@@ -157,7 +157,10 @@ fn engine_config(
     let cores = || std::thread::available_parallelism().map_or(1, usize::from);
     let shards = jetstream.shards.map_or_else(cores, |count| count as usize);
     let shards = shards.min(SHARDS_MAX).min(capacity.shards_max());
-    let buffered_bytes = capacity.buffered_bytes(jetstream, shards, options.limits.max_payload.into());
+    let buffered_bytes = |shards| {
+        let bytes = capacity.buffered_bytes(jetstream, shards, options.limits.max_payload.into());
+        usize::try_from(bytes).unwrap_or(usize::MAX)
+    };
     let interval = match jetstream.sync {
         SyncMode::Always => None,
         SyncMode::Interval(interval) => Some(interval),
@@ -173,9 +176,11 @@ fn engine_config(
         sync_interval_text: interval.map(config::format_duration),
         shards,
         buffered_messages_max: jetstream.max_buffered_messages as usize,
-        buffered_bytes_max: usize::try_from(buffered_bytes).unwrap_or(usize::MAX),
+        buffered_bytes_max: buffered_bytes(shards.min(engine::HOME_SHARDS)),
+        buffered_bytes_total: buffered_bytes(shards).saturating_mul(shards),
         requests_max: jetstream.request_queue_limit.max(1) as usize,
         inflight_bytes_max: capacity.inflight_bytes(jetstream, shards),
+        home_inflight_bytes_max: capacity.inflight_bytes(jetstream, shards.min(2 * engine::HOME_SHARDS)),
         checkpoint_bytes: segment_bytes / 2,
         block_bytes: capacity.block_bytes(jetstream),
         reserve: Some(disk.clone()),

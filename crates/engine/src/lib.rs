@@ -29,8 +29,8 @@ pub use base::host::{
 pub use base::memory::waiting_max;
 pub use base::message::{Message, Outbound};
 pub use base::settings::{
-    AccountSettings, BackupSettings, Config, ELECTION_TIMEOUT_DEFAULT, RebalanceSettings, Settings,
-    SyncPolicy,
+    AccountSettings, BackupSettings, Config, ELECTION_TIMEOUT_DEFAULT, HOME_SHARDS, RebalanceSettings,
+    Settings, SyncPolicy,
 };
 pub use base::slow::SlowWatch;
 pub use base::wal_batch::{Batch, SYNC_BUCKETS, WalStats};

@@ -368,7 +368,7 @@ fn shards(text: &mut Exposition, engine: &Engine) {
     }
     text.counter(
         "myelin_jetstream_shard_moves_total",
-        "Replicas that a busy shard has passed to another one",
+        "Replicas that have moved to another shard",
         engine.counters().shard_moves.load(Relaxed) as f64,
     );
 }

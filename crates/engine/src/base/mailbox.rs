@@ -4,14 +4,15 @@
 //! can drain; its senders bound their own outstanding work.
 
 use std::collections::VecDeque;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use budget::Counter;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::base::host::{Wait, Waker};
+use crate::base::queue_pool::{PoolShare, QueuePool};
 
 /// Optional inputs per turn.
 const OPTIONAL_MAX: usize = 4096;
@@ -30,6 +31,8 @@ pub(crate) trait Weighted {
 pub(crate) struct Mailbox<T> {
     messages_max: usize,
     bytes_max: usize,
+    /// A further limit, which it shares with other mailboxes.
+    share: Option<PoolShare>,
     turn_bytes: usize,
     queue: Mutex<Queue<T>>,
     waker: OnceLock<Waker>,
@@ -67,6 +70,7 @@ impl<T: Weighted> Mailbox<T> {
         Self {
             messages_max,
             bytes_max,
+            share: None,
             turn_bytes: usize::MAX,
             queue: Mutex::new(queue),
             waker: OnceLock::new(),
@@ -78,6 +82,33 @@ impl<T: Weighted> Mailbox<T> {
     /// Ends a turn's client input with the message that exceeds this many bytes.
     pub(crate) fn with_turn_bytes(self, turn_bytes: usize) -> Self {
         Self { turn_bytes, ..self }
+    }
+
+    pub(crate) fn in_pool(self, pool: &Arc<QueuePool>) -> Self {
+        Self { share: Some(PoolShare::new(pool)), ..self }
+    }
+
+    /// The bytes that the client lane may have now, including the held ones.
+    #[inline]
+    pub(crate) fn bytes_max(&self) -> usize {
+        self.limit(1)
+    }
+
+    #[inline]
+    fn limit(&self, divisor: usize) -> usize {
+        (self.bytes_max / divisor).min(self.share.as_ref().map_or(usize::MAX, |share| share.limit(divisor)))
+    }
+
+    #[inline]
+    fn set_bytes(&self, queue: &mut Queue<T>, bytes: usize) {
+        queue.bytes = bytes;
+        self.is_congested.store(bytes > self.limit(4), Relaxed);
+        self.report(queue);
+    }
+
+    #[inline]
+    fn report(&self, queue: &Queue<T>) {
+        self.share.iter().for_each(|share| share.report(queue.bytes + self.held_bytes.get() as usize));
     }
 
     /// The bytes of client input that make a turn. At least one.
@@ -117,9 +148,7 @@ impl<T: Weighted> Mailbox<T> {
         }
         if queue.clients.len() <= TURN_MESSAGES && queue.bytes <= self.turn_bytes {
             inputs.append(&mut queue.clients);
-            queue.bytes = 0;
-            self.is_congested.store(false, Relaxed);
-            return;
+            return self.set_bytes(&mut queue, 0);
         }
         let (end, mut bytes) = (inputs.len() + TURN_MESSAGES, 0);
         while inputs.len() < end
@@ -129,13 +158,15 @@ impl<T: Weighted> Mailbox<T> {
             bytes += input.size();
             inputs.push_back(input);
         }
-        queue.bytes -= bytes;
-        self.is_congested.store(queue.bytes > self.bytes_max / 4, Relaxed);
+        let left = queue.bytes - bytes;
+        self.set_bytes(&mut queue, left);
     }
 
     /// Arms the waker unless input is queued.
     pub(crate) fn wait(&self, deadline: Option<Duration>, control_only: bool) -> Wait {
         let mut queue = self.queue.lock();
+        // The turn may have changed the held bytes.
+        self.report(&queue);
         queue.control_only = control_only;
         queue.is_waiting = queue.is_empty();
         if queue.is_waiting { deadline.map_or(Wait::Input, Wait::Until) } else { Wait::Ready }
@@ -154,8 +185,7 @@ impl<T: Weighted> Mailbox<T> {
     /// Drops all queued input.
     pub(crate) fn clear(&self) {
         let mut queue = self.queue.lock();
-        queue.bytes = 0;
-        self.is_congested.store(false, Relaxed);
+        self.set_bytes(&mut queue, 0);
         let inputs = (std::mem::take(&mut queue.control), std::mem::take(&mut queue.clients));
         drop(queue);
         drop(inputs);
@@ -201,14 +231,14 @@ impl<T: Weighted> Locked<'_, T> {
 
     /// Queues a client message of `size` bytes. Returns false if the lane is full.
     pub(crate) fn push_message(self, size: usize, input: impl FnOnce() -> T) -> bool {
-        let limits = [self.mailbox.messages_max, self.mailbox.bytes_max];
+        let limits = [self.mailbox.messages_max, self.mailbox.bytes_max()];
         self.push_within(limits, size, input)
     }
 
     /// Queues an ack, pull or flow control reply. They have an eighth more room, so that publishers cannot
     /// stop consumers.
     pub(crate) fn push_reserved(self, size: usize, input: impl FnOnce() -> T) -> bool {
-        let limits = [self.mailbox.messages_max, self.mailbox.bytes_max]
+        let limits = [self.mailbox.messages_max, self.mailbox.bytes_max()]
             .map(|max| max.saturating_add(max.div_ceil(8)));
         self.push_within(limits, size, input)
     }
@@ -246,7 +276,7 @@ impl<T: Weighted> Locked<'_, T> {
     }
 
     /// Queues `first` as control input of `target`, and moves the selected input behind it, regardless of limits.
-    pub(crate) fn transfer(&mut self, target: &mut Self, first: T, is_selected: impl Fn(&T) -> bool) {
+    pub(crate) fn transfer(&mut self, target: &mut Self, first: Vec<T>, is_selected: impl Fn(&T) -> bool) {
         let split = |lane: &mut VecDeque<T>| {
             let selected: VecDeque<T>;
             (selected, *lane) = std::mem::take(lane).into_iter().partition(&is_selected);
@@ -256,13 +286,12 @@ impl<T: Weighted> Locked<'_, T> {
         let bytes: usize = clients.iter().map(T::size).sum();
         self.set_bytes(self.queue.bytes - bytes);
         target.set_bytes(target.queue.bytes + bytes);
-        target.queue.control.extend(std::iter::once(first).chain(control));
+        target.queue.control.extend(first.into_iter().chain(control));
         target.queue.clients.extend(clients);
     }
 
     fn set_bytes(&mut self, bytes: usize) {
-        self.queue.bytes = bytes;
-        self.mailbox.is_congested.store(bytes > self.mailbox.bytes_max / 4, Relaxed);
+        self.mailbox.set_bytes(&mut self.queue, bytes);
     }
 
     /// Releases the lock, and wakes the machine if it waits for the queued input.

@@ -9,6 +9,7 @@ pub(crate) mod host;
 pub(crate) mod mailbox;
 pub(crate) mod memory;
 pub(crate) mod message;
+pub(crate) mod queue_pool;
 pub(crate) mod reply;
 pub(crate) mod room;
 pub(crate) mod settings;

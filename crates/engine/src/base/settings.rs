@@ -60,8 +60,12 @@ pub struct Config {
     pub buffered_messages_max: usize,
     /// Bytes of those messages.
     pub buffered_bytes_max: usize,
+    /// The same for all shards together. A shard can always use an equal part of it.
+    pub buffered_bytes_total: usize,
     /// Bytes that a shard may have unsynced, or uncommitted, before it holds clients back.
     pub inflight_bytes_max: u64,
+    /// The same for the [`HOME_SHARDS`], if it is more.
+    pub home_inflight_bytes_max: u64,
     /// A shard drops the appends of other servers while its backlog exceeds both this and twice
     /// `inflight_bytes_max`. Their leaders repeat them.
     pub append_backlog_bytes: u64,
@@ -82,7 +86,15 @@ pub struct Config {
     pub supported_version: ClusterVersion,
 }
 
+/// The shards on which streams start. With one, a stream that is blocked would hold up all others until they have moved.
+pub const HOME_SHARDS: usize = 2;
+
 impl Config {
+    /// The bytes that a shard may have in flight.
+    pub(crate) fn inflight_bytes(&self, shard: usize) -> u64 {
+        self.inflight_bytes_max.max(if shard < HOME_SHARDS { self.home_inflight_bytes_max } else { 0 })
+    }
+
     /// Defaults for a standalone server with one shard.
     pub fn new(server_name: &str, disk: Arc<dyn Disk>, dir: PathBuf, wal: wal::Options) -> Self {
         Self {
@@ -102,7 +114,9 @@ impl Config {
             shards: 1,
             buffered_messages_max: 100_000,
             buffered_bytes_max: 128 << 20,
+            buffered_bytes_total: usize::MAX,
             inflight_bytes_max: 64 << 20,
+            home_inflight_bytes_max: 0,
             append_backlog_bytes: 8 << 20,
             checkpoint_bytes: 32 << 20,
             block_bytes: store::stream::BLOCK_BYTES_DEFAULT,

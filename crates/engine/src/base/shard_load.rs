@@ -15,6 +15,8 @@ pub(crate) struct ShardLoad {
     pub(crate) rounds: AtomicU64,
     /// Time spent in turns, without the WAL writes that it did itself.
     pub(crate) busy_nanos: AtomicU64,
+    /// The times that replicas have come or gone.
+    pub(crate) moves: AtomicU64,
 }
 
 impl ShardLoad {

@@ -37,7 +37,7 @@ pub struct Counters {
     pub(crate) unreported_durables: Arc<()>,
     /// Replica moves and handovers that this server has completed as the meta leader, to even out the servers.
     pub rebalance_moves: AtomicU64,
-    /// Replicas that a busy shard has passed to another one.
+    /// Replicas that have moved to another shard.
     pub shard_moves: AtomicU64,
     pub(crate) stopped_leaders: AtomicU64,
     pub(crate) api_totals: ApiTotals,

@@ -107,7 +107,7 @@ pub(crate) fn dispatch_raft(shared: &Shared, from: NodeId, batch: Bytes, except:
 /// A majority commits without this server, so nothing else slows the leaders down to its pace.
 fn post_raft(shared: &Shared, shard: usize, from: NodeId, mut batch: Bytes) {
     let load = &shared.mailboxes.shards.loads[shard];
-    if load.bytes() > shared.config.append_backlog_bytes.max(2 * shared.config.inflight_bytes_max) {
+    if load.bytes() > shared.config.append_backlog_bytes.max(2 * shared.config.inflight_bytes(shard)) {
         shared.counters.shed_batches.fetch_add(1, Relaxed);
         batch = multiraft::without_appends(&batch);
     }

@@ -9,6 +9,7 @@ use multiraft::{GroupId, NodeId};
 
 use crate::base::mailbox::{Locked, Mailbox};
 use crate::base::message::Inbound;
+use crate::base::queue_pool::QueuePool;
 use crate::base::settings::Config;
 use crate::base::wal_batch::Owner;
 use crate::catalogue::META_GROUP;
@@ -34,12 +35,10 @@ pub(crate) struct Mailboxes {
 
 impl Mailboxes {
     pub(crate) fn new(config: &Config) -> Self {
-        let turn_bytes = (config.inflight_bytes_max / 4) as usize;
-        let mailbox = |_| {
-            Arc::new(
-                Mailbox::new(config.buffered_messages_max, config.buffered_bytes_max)
-                    .with_turn_bytes(turn_bytes),
-            )
+        let pool = Arc::new(QueuePool::new(config.buffered_bytes_total, config.shards));
+        let mailbox = |shard| {
+            let mailbox = Mailbox::new(config.buffered_messages_max, config.buffered_bytes_max);
+            Arc::new(mailbox.with_turn_bytes((config.inflight_bytes(shard) / 4) as usize).in_pool(&pool))
         };
         Self {
             shards: Arc::new(Shards::new((0..config.shards).map(mailbox).collect())),

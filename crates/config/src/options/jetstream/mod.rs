@@ -82,7 +82,7 @@ options! {
         key ["max_outstanding_catchup"], RESTART, ["size", "1/32 of the memory, at most 64MB"]
             => max_outstanding_catchup: Option<u64>, read: catch_up_bytes, reported: "JetStreamMaxCatchup";
         /// Maximum bytes of queued publishes per shard.
-        key ["max_buffered_size"], RESTART, ["size", "1/8 of the memory for all shards, at most 128MB each"]
+        key ["max_buffered_size"], RESTART, ["size", "1/8 of the memory, which the shards share; at most half of that and 128MB each"]
             => max_buffered_bytes: Option<u64>, read: positive_size, reported: "StreamMaxBufferedSize";
         /// Maximum queued publishes per shard.
         key ["max_buffered_msgs"], RESTART, ["integer", "100000"]

@@ -4,8 +4,8 @@
 //! a fixed part of the budget, several get equal parts, and some is always left for a stream that holds nothing.
 //! A stream that commits slowly therefore never delays the others.
 //!
-//! A shard's *in-flight limit* is its part of a sixteenth of the memory, and at most one WAL segment. The
-//! memory for replication is limited as follows:
+//! A shard's *in-flight limit* is its part of a sixteenth of the memory, at least a quarter of that for a home shard,
+//! and at most one WAL segment. The memory for replication is limited as follows:
 //!
 //! - One stream may have half of that limit uncommitted, and 4 MiB unacknowledged per follower.
 //! - A follower drops appends while twice the limit, and at least 8 MiB, is unsynced. Leaders repeat them.
@@ -32,17 +32,18 @@ pub(super) struct Admission {
     /// The leaders that have a backlog, in the order of their next chance. May name others too.
     pub(super) waiting: VecDeque<GroupId>,
     uncommitted_bytes_max: u64,
-    backlog_bytes_max: usize,
+    /// It follows the limit of the mailbox.
+    pub(super) backlog_bytes_max: usize,
     backlog_messages_max: usize,
 }
 
 impl Admission {
-    pub(super) fn new(config: &Config, backlog_bytes: Counter) -> Self {
+    pub(super) fn new(config: &Config, uncommitted_bytes_max: u64, backlog_bytes: Counter) -> Self {
         Self {
             uncommitted_bytes: 0,
             backlog_bytes,
             waiting: VecDeque::new(),
-            uncommitted_bytes_max: config.inflight_bytes_max,
+            uncommitted_bytes_max,
             backlog_bytes_max: config.buffered_bytes_max,
             backlog_messages_max: config.buffered_messages_max,
         }

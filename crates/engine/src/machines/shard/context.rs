@@ -49,6 +49,10 @@ pub(super) enum Phase {
 
 /// Everything that a replica may use besides its own state. It gives no access to other replicas.
 pub(super) struct Context {
+    /// The shard's number.
+    pub(super) number: usize,
+    /// The bytes that it may have unsynced, or uncommitted.
+    pub(super) inflight_bytes_max: u64,
     pub(super) shared: Arc<Shared>,
     pub(super) resources: Arc<Resources>,
     pub(super) mailbox: Arc<Mailbox<ShardInput>>,
@@ -80,8 +84,11 @@ impl Context {
         // The shard holds clients back instead: a refused proposal would lose assigned sequences.
         config.limits.inflight_bytes_max = u64::MAX;
         config.handover_ticks = HANDOVER_TICKS;
-        config.limits.cache_bytes_max = shared.config.inflight_bytes_max / 2;
+        let inflight_bytes_max = shared.config.inflight_bytes(number);
+        config.limits.cache_bytes_max = inflight_bytes_max / 2;
         Self {
+            number,
+            inflight_bytes_max,
             mailbox: Arc::clone(&shared.mailboxes.shards[number]),
             outgoing: shared.host.publisher(),
             raft: multiraft::Node::new(config).with_network(RaftNetwork(Arc::clone(&shared.transport))),
@@ -90,7 +97,11 @@ impl Context {
             catch_ups: CatchUps::default(),
             exports: Exports::default(),
             reopens: Reopens::default(),
-            admission: Admission::new(&shared.config, shared.mailboxes.shards[number].held_bytes.clone()),
+            admission: Admission::new(
+                &shared.config,
+                inflight_bytes_max,
+                shared.mailboxes.shards[number].held_bytes.clone(),
+            ),
             election_log: ElectionLog::default(),
             blocked: BTreeSet::new(),
             retained_bytes: Counter::default(),
@@ -213,7 +224,7 @@ impl Context {
     /// Whether file streams have to wait for syncs or checkpoints before they take more messages.
     #[inline]
     pub(super) fn is_disk_behind(&self) -> bool {
-        self.wal.unsynced_bytes() > self.shared.config.inflight_bytes_max
+        self.wal.unsynced_bytes() > self.inflight_bytes_max
             || self.jobs > 0 && self.shared.wal.is_overfull.load(Relaxed)
     }
 }

@@ -55,7 +55,7 @@ use crate::peer::frame::Flow;
 use crate::runtime::advisory;
 use crate::runtime::frames;
 use crate::runtime::input::{
-    ControlInput, MetaInput, PeerEvent, ShardInput, ShardView, StreamInput, WalEvent,
+    ControlInput, Inspect, MetaInput, PeerEvent, ShardInput, ShardView, StreamInput, WalEvent,
 };
 use crate::runtime::shared::Shared;
 use context::{Context, Phase};
@@ -77,7 +77,6 @@ const TRANSFER_POLL: Duration = Duration::from_millis(5);
 const STEPS_AT_STOP_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct Shard {
-    number: usize,
     replicas: Replicas,
     tasks: Tasks,
     maintenance: Maintenance,
@@ -100,7 +99,6 @@ pub(crate) struct Shard {
 impl Shard {
     pub(crate) fn new(number: usize, shared: Arc<Shared>, resources: Arc<Resources>) -> Self {
         Self {
-            number,
             replicas: Replicas::new(Context::new(number, shared, resources)),
             tasks: Tasks::default(),
             maintenance: Maintenance::default(),
@@ -122,16 +120,16 @@ impl Shard {
         let cx = &mut replicas.cx;
         match input {
             ShardInput::Stream(group, StreamInput::Control(ControlInput::MoveTo(to))) => {
-                self.moves.wanted = Some(Move { group, to })
+                self.moves.wanted = Some(Move { groups: vec![group], to })
             }
-            ShardInput::Arrival(group, arrival) => self.moves.receive(replicas, self.number, group, arrival),
+            ShardInput::Arrival(group, arrival) => self.moves.receive(replicas, group, arrival),
             ShardInput::Stream(group, input) => input::handle(replicas, &mut self.tasks, group, input),
             ShardInput::Raft(from, batch) => {
                 self.received_bytes += batch.len();
                 match cx.raft.step(from, batch.clone()) {
                     Ok(0) => {}
                     // A group may have moved to another shard.
-                    Ok(_) => frames::dispatch_raft(&cx.shared, from, batch, Some(self.number)),
+                    Ok(_) => frames::dispatch_raft(&cx.shared, from, batch, Some(cx.number)),
                     Err(error) => tracing::debug!("JetStream ignored a Raft batch from node {from}: {error}"),
                 }
             }
@@ -162,12 +160,7 @@ impl Shard {
                 input::settle_account(replicas, account.as_deref(), respond)
             }
             ShardInput::OutOfSpace => advisory::out_of_space(&cx.shared, &mut *cx.outgoing, ""),
-            ShardInput::Inspect(inspect) => {
-                // It only reads, so the shard is intact after a panic.
-                if catch_unwind(AssertUnwindSafe(|| inspect(self))).is_err() {
-                    tracing::error!("JetStream could not describe the streams of shard {}", self.number);
-                }
-            }
+            ShardInput::Inspect(inspect) => self.inspect(inspect),
             ShardInput::Survey(survey) => reports::send_samples(replicas, survey),
             ShardInput::Wake => self.tasks.wake(),
             ShardInput::HandOver => replicas.for_each(
@@ -183,6 +176,13 @@ impl Shard {
                 done();
             }
             ShardInput::Stop => self.begin_shutdown(),
+        }
+    }
+
+    fn inspect(&mut self, inspect: Inspect) {
+        // It only reads, so the shard is intact after a panic.
+        if catch_unwind(AssertUnwindSafe(|| inspect(self))).is_err() {
+            tracing::error!("JetStream could not describe the streams of shard {}", self.replicas.cx.number);
         }
     }
 
@@ -263,7 +263,7 @@ impl Shard {
         let cx = &mut self.replicas.cx;
         cx.wal.fail(failure);
         // Every shard gets this input, and one speaks for the server.
-        if self.number == 0 {
+        if cx.number == 0 {
             advisory::fault(&cx.shared, &mut *cx.outgoing, Report::of_log(Fault::Failed(failure.clone())));
         }
         let needs_wal = |replica: &Replica| replica.local.is_durable() || replica.local.is_replicated();
@@ -302,19 +302,19 @@ impl Shard {
         for group in replicas.cx.agenda.transferring.clone() {
             replicas.with(group, Replica::advance_handover);
         }
-        self.maintenance.run(replicas, self.number);
+        self.maintenance.run(replicas, replicas.cx.number);
         lifecycle::advance_reopens(replicas);
         self.tasks.poll(replicas);
     }
 
-    /// Counts the turn's time, and passes a replica to another shard if this one is much busier.
+    /// Counts the turn's time, and passes replicas to another shard if the loads call for that.
     fn spread(&mut self) {
-        let Context { shared, now, .. } = &self.replicas.cx;
+        let Context { shared, now, number, .. } = &self.replicas.cx;
         let busy =
             shared.host.now().monotonic.saturating_sub(now.monotonic + std::mem::take(&mut self.wal_time));
-        shared.mailboxes.shards.loads[self.number].busy_nanos.fetch_add(busy.as_nanos() as u64, Relaxed);
+        shared.mailboxes.shards.loads[*number].busy_nanos.fetch_add(busy.as_nanos() as u64, Relaxed);
         if self.spreader.is_due(now.monotonic) {
-            self.moves.wanted = self.spreader.end_window(&mut self.replicas, self.number);
+            self.moves.wanted = self.spreader.end_window(&mut self.replicas, &self.moves.guests);
             self.moves.release_routes(&mut self.replicas);
         }
         self.moves.try_wanted(&mut self.replicas, &self.tasks);
@@ -358,9 +358,8 @@ impl Shard {
     /// Streams hold back their own messages. This is the last resort, for the input that never waits in a backlog.
     fn holds_clients_back(&self) -> bool {
         let cx = &self.replicas.cx;
-        let config = &cx.shared.config;
         cx.phase != Phase::Running
-            || cx.wal.unsynced_bytes() > 4 * config.inflight_bytes_max + config.append_backlog_bytes
+            || cx.wal.unsynced_bytes() > 4 * cx.inflight_bytes_max + cx.shared.config.append_backlog_bytes
             || cx.admission.is_exhausted()
     }
 
@@ -386,6 +385,7 @@ impl Machine for Shard {
     fn turn(&mut self) {
         let mut inputs = std::mem::take(&mut self.inputs);
         self.replicas.cx.mailbox.take(&mut inputs, self.holds_clients_back());
+        self.replicas.cx.admission.backlog_bytes_max = self.replicas.cx.mailbox.bytes_max();
         self.read_clock();
         self.is_small_turn = inputs.len() <= SMALL_TURN_INPUTS;
         let was_running = self.replicas.cx.phase == Phase::Running;
@@ -406,7 +406,7 @@ impl Machine for Shard {
         self.settle();
         self.spread();
         let (received, cx) = (std::mem::take(&mut self.received_bytes), &self.replicas.cx);
-        cx.shared.mailboxes.shards.loads[self.number].finish_turn(received, cx.wal.unsynced_bytes());
+        cx.shared.mailboxes.shards.loads[cx.number].finish_turn(received, cx.wal.unsynced_bytes());
         self.advance_shutdown();
         let Context { shared, resources, now, .. } = &self.replicas.cx;
         resources.memory.balance(&shared.settings.load(), &shared.storage.cache, &shared.usage, now.wall);

@@ -1,4 +1,4 @@
-//! Moves a running replica, with its Raft group, to another shard of this server.
+//! Moves running replicas, with their Raft groups, to another shard of this server.
 //!
 //! The replica leaves at the end of a turn, when all its output has been sent, and keeps its role and its
 //! subscriptions. Its WAL writes and its checkpoint may still be running: the WAL keeps the order of batches
@@ -11,17 +11,21 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use multiraft::{Detached, GroupId};
 
-use super::context::Phase;
+use super::context::{Context, Phase};
 use super::replica::Replica;
 use super::replicas::Replicas;
 use super::tasks::Tasks;
 use crate::base::host::Now;
+use crate::base::settings::HOME_SHARDS;
 use crate::runtime::input::ShardInput;
 
-/// A replica and the shard that should have it.
-#[derive(Debug, Clone, Copy)]
+/// The most replicas that leave in one turn, because the mailboxes of both shards are locked meanwhile.
+const MOVES_PER_TURN: usize = 64;
+
+/// Replicas and the shard that should have them.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Move {
-    pub(super) group: GroupId,
+    pub(super) groups: Vec<GroupId>,
     pub(super) to: usize,
 }
 
@@ -35,42 +39,44 @@ struct Arrival {
 
 #[derive(Default)]
 pub(super) struct Moves {
-    /// It is tried after each turn, until the load has been measured again.
+    /// It is continued after each turn, until the load has been measured again.
     pub(super) wanted: Option<Move>,
     /// The groups here whose home is another shard.
-    guests: BTreeSet<GroupId>,
+    pub(super) guests: BTreeSet<GroupId>,
 }
 
 impl Moves {
     pub(super) fn try_wanted(&mut self, replicas: &mut Replicas, tasks: &Tasks) {
-        if let Some(wanted) = self.wanted
-            && may_move(replicas, wanted.group)
-            && !tasks.contains(wanted.group)
-            && send(replicas, wanted)
-        {
-            self.wanted = None;
-            self.guests.remove(&wanted.group);
-            replicas.cx.shared.counters.shard_moves.fetch_add(1, Relaxed);
+        let Some(Move { groups, to }) = &mut self.wanted else { return };
+        let is_ready = |group: &GroupId| may_move(replicas, *group) && !tasks.contains(*group);
+        let ready = Vec::from_iter(groups.iter().copied().filter(is_ready).take(MOVES_PER_TURN));
+        let left = send(replicas, &ready, *to);
+        if left.is_empty() {
+            return;
+        }
+        groups.retain(|group| !ready.contains(group));
+        left.iter().for_each(|group| _ = self.guests.remove(group));
+        let Context { shared, number, .. } = &replicas.cx;
+        shared.counters.shard_moves.fetch_add(left.len() as u64, Relaxed);
+        for shard in [*number, *to] {
+            shared.mailboxes.shards.loads[shard].moves.fetch_add(1, Relaxed);
         }
     }
 
     /// Frees the routes of guests that have been destroyed.
     pub(super) fn release_routes(&mut self, replicas: &mut Replicas) {
-        self.guests.retain(|group| {
-            let to = replicas.cx.shared.mailboxes.shards.home(*group);
-            replicas.knows(*group) || !send(replicas, Move { group: *group, to })
-        });
+        for to in 0..HOME_SHARDS {
+            let is_due = |group: &GroupId| {
+                replicas.cx.shared.mailboxes.shards.home(*group) == to && !replicas.knows(*group)
+            };
+            let destroyed = Vec::from_iter(self.guests.iter().copied().filter(is_due));
+            send(replicas, &destroyed, to).iter().for_each(|group| _ = self.guests.remove(group));
+        }
     }
 
-    pub(super) fn receive(
-        &mut self,
-        replicas: &mut Replicas,
-        shard: usize,
-        group: GroupId,
-        arrival: Box<dyn Any + Send>,
-    ) {
+    pub(super) fn receive(&mut self, replicas: &mut Replicas, group: GroupId, arrival: Box<dyn Any + Send>) {
         let Ok(arrival) = arrival.downcast::<Arrival>() else { unreachable!("only `send` creates arrivals") };
-        if replicas.cx.shared.mailboxes.shards.home(group) != shard {
+        if replicas.cx.shared.mailboxes.shards.home(group) != replicas.cx.number {
             self.guests.insert(group);
         }
         replicas.cx.raft.attach(group, arrival.raft);
@@ -92,22 +98,27 @@ pub(super) fn may_move(replicas: &Replicas, group: GroupId) -> bool {
         && !cx.exports.contains(group)
 }
 
-/// Returns false if the move is not possible now.
-fn send(replicas: &mut Replicas, Move { group, to }: Move) -> bool {
-    let shared = Arc::clone(&replicas.cx.shared);
-    if replicas.cx.phase != Phase::Running || !shared.mailboxes.shards[to].lock().is_idle() {
-        return false;
+/// Returns the groups that have left, which are none if the move is not possible now.
+fn send(replicas: &mut Replicas, groups: &[GroupId], to: usize) -> Vec<GroupId> {
+    let (shared, mut left) = (Arc::clone(&replicas.cx.shared), Vec::new());
+    if groups.is_empty()
+        || replicas.cx.phase != Phase::Running
+        || !shared.mailboxes.shards[to].lock().is_idle()
+    {
+        return left;
     }
-    // The group's records must reach the WAL before any that the other shard writes.
+    // The groups' records must reach the WAL before any that the other shard writes.
     if let Some(batch) = replicas.cx.wal.take() {
         shared.host.write_wal(batch);
     }
-    shared.mailboxes.shards.move_group(group, to, || {
+    shared.mailboxes.shards.move_groups(groups, [replicas.cx.number, to], |group| {
+        left.push(group);
         let (mut replica, cx) = (replicas.remove(group), &mut replicas.cx);
         replica.iter_mut().for_each(|replica| replica.leave_shard(cx));
         ShardInput::Arrival(
             group,
             Box::new(Arrival { replica, raft: cx.raft.detach(group), left_at: cx.now }),
         )
-    })
+    });
+    left
 }

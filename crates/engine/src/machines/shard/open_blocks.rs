@@ -48,7 +48,7 @@ pub(super) fn has_excess(cx: &Context) -> bool {
 fn share(cx: &Context, part: OpenPart) -> u64 {
     let shared = &cx.shared;
     let max = open_blocks_max(&shared.settings.load(), &shared.usage, part).min(shared.config.open_bytes_max);
-    max / shared.mailboxes.shards.len() as u64
+    max / shared.mailboxes.shards.divisor(cx.number) as u64
 }
 
 fn largest(replicas: &Replicas, part: OpenPart) -> Vec<GroupId> {

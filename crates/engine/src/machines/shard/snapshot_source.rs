@@ -140,7 +140,7 @@ fn end(replica: &mut Replica, cx: &mut Context, to: NodeId) {
 /// Sends the next chunk if the link has room, and has another one read if the receiver has.
 pub(super) fn send_chunks(replica: &mut Replica, cx: &mut Context, to: NodeId) {
     // The sessions share `max_outstanding_catchup`, but each may always have one chunk in flight.
-    let share = CHUNK_BYTES * cx.shared.mailboxes.shards.len() * cx.exports.sending.len().max(1);
+    let share = CHUNK_BYTES * cx.shared.mailboxes.shards.divisor(cx.number) * cx.exports.sending.len().max(1);
     let window = (cx.shared.settings.load().catchup_bytes_max / share as u64).clamp(1, WINDOW_CHUNKS);
     let group = replica.local.group;
     let Some(session) = cx.exports.sending.get_mut(&(group, to)) else { return };

@@ -17,7 +17,9 @@ use crate::target;
 
 /// A cluster with R3 streams under load. The storage limit makes blocks and WAL segments 4 MiB.
 async fn loaded(storage: &'static str) -> (JetStreamCluster, Workload) {
-    let config = format!("jetstream {{ store_dir: \"%DIR%/js\", max_file_store: 16MB }}\n{ACCOUNTS}");
+    // The other tests have the shards of this machine.
+    let shards = if target().is_myelin() { ", shards: 16" } else { "" };
+    let config = format!("jetstream {{ store_dir: \"%DIR%/js\", max_file_store: 16MB{shards} }}\n{ACCOUNTS}");
     let cluster = JetStreamCluster::start_with(&target(), 3, |_| config.clone()).await;
     let load = Workload::start(&cluster, storage, 3).await;
     (cluster, load)

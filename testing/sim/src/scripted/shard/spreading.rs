@@ -70,3 +70,31 @@ fn two_hot_streams_on_one_shard_are_separated_once() {
         }
     }
 }
+
+/// The shards of n0 that have worked for 5 ms during `work`.
+fn working_shards(bed: &mut Testbed, work: impl FnOnce(&mut Testbed)) -> usize {
+    let before = bed.engine(0).shard_times();
+    work(bed);
+    let spent = bed.engine(0).shard_times().into_iter().zip(before).map(|(after, before)| after - before);
+    spent.filter(|time| time.as_millis() >= 5).count()
+}
+
+#[test]
+fn streams_use_two_shards_until_those_are_busy_then_all_and_then_two_again() {
+    let mut bed = Testbed::with(1, 1, |config, _| config.shards = 8);
+    let names = Vec::from_iter((0..48).map(|number| format!("S{number}")));
+    let names = Vec::from_iter(names.iter().map(String::as_str));
+    names.iter().for_each(|name| drop(bed.create_stream(name, 1, json!({}))));
+    bed.world().hardware[0].cpu = CpuCost { turn: 0, operation: 200 * MICROSECOND, kibibyte: 0 };
+    let trickle = |bed: &mut Testbed| {
+        for name in names.iter().cycle().take(4 * names.len()) {
+            bed.publish(0, name, 100);
+            bed.run_for(50 * MILLISECOND);
+        }
+    };
+    assert_eq!((working_shards(&mut bed, trickle), moves(&bed, 0)), (2, 0));
+    load(&mut bed, &names, 4);
+    assert_eq!(working_shards(&mut bed, |bed| load(bed, &names, 1)), 8);
+    bed.run_for(20 * SECOND);
+    assert_eq!(working_shards(&mut bed, trickle), 2);
+}

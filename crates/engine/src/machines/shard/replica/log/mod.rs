@@ -161,8 +161,7 @@ impl Log {
     /// Drops the entries of a memory stream's log that no follower needs, or that exceed the shard's limit.
     pub(crate) fn trim_retained(&mut self, local: &Local, cx: &mut Context) {
         if self.retains_entries() {
-            let (floor, bytes_max) =
-                (cx.retention_floor(local.group), cx.shared.config.inflight_bytes_max / 2);
+            let (floor, bytes_max) = (cx.retention_floor(local.group), cx.inflight_bytes_max / 2);
             self.retained.trim(floor, &cx.retained_bytes, bytes_max);
         }
     }

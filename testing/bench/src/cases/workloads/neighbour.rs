@@ -1,0 +1,70 @@
+//! The ack latency of a quiet stream, while another stream on the same volumes does bulk work.
+
+use std::thread;
+use std::time::Instant;
+
+use anyhow::Result;
+use serde_json::{Value, json};
+
+use super::rig::Rig;
+use crate::cases::Settings;
+use crate::driver::Driver;
+use crate::measure::{Measure, Unit};
+use crate::store::flush_device;
+
+const BULK_MESSAGE_BYTES: u64 = 64 << 10;
+
+/// What the other stream does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Neighbour {
+    Idle,
+    /// It takes large messages, with 16 MiB in flight.
+    Import,
+    /// It holds those messages, and goes from one number of replicas to another.
+    Rescale([usize; 2]),
+}
+
+pub(super) fn quiet_stream(rig: &Rig<'_>, settings: &Settings, neighbour: Neighbour) -> Result<Vec<Measure>> {
+    let bytes = (2 * settings.sizes.disk_mebibytes) << 20;
+    let import = format!(
+        "publish -stream BULK -size {BULK_MESSAGE_BYTES} -window 256 -count {}",
+        bytes / BULK_MESSAGE_BYTES
+    );
+    rig.create_stream(json!({"name": "BULK"}), 0)?;
+    rig.create_stream(json!({"name": "QUIET"}), 1)?;
+    if let Neighbour::Rescale([from, _]) = neighbour {
+        rescale(rig, from)?;
+        rig.run(&import)?;
+        rig.servers.iter().try_for_each(|server| flush_device(&server.store()).map(drop))?;
+    }
+    let mut quiet = Driver::start(&[rig.addresses()[1]], "background -stream QUIET -size 128 -rate 200")?;
+    quiet.proceed()?;
+    let (began, mut rate) = (Instant::now(), None);
+    match neighbour {
+        Neighbour::Idle => {}
+        Neighbour::Import => rate = Some(rig.run(&import)?.bytes_per_second()),
+        Neighbour::Rescale([from, to]) => {
+            rescale(rig, to)?;
+            rate = (to > from).then(|| bytes as f64 / began.elapsed().as_secs_f64());
+        }
+    }
+    thread::sleep(settings.duration.saturating_sub(began.elapsed()));
+    quiet.proceed()?;
+    let mut measures = quiet.outcome()?.latencies()?;
+    measures.extend(rate.map(|value| Measure { name: "bulk rate", unit: Unit::BytesPerSecond, value }));
+    quiet.finish().map(|()| measures)
+}
+
+/// Changes the bulk stream's replicas, and waits until they are all current.
+fn rescale(rig: &Rig<'_>, replicas: usize) -> Result<()> {
+    let mut session = rig.session()?;
+    let config = json!({"name": "BULK", "subjects": ["BULK.>"], "num_replicas": replicas});
+    session.request("$JS.API.STREAM.UPDATE.BULK", &config.to_string())?;
+    let is_done = |info: &Value| {
+        let followers = info["cluster"]["replicas"].as_array().map_or(&[][..], Vec::as_slice);
+        let is_current =
+            |own: &Value| own["current"] == true && own["lag"].as_u64().is_none_or(|lag| lag == 0);
+        info["state"].is_object() && followers.len() + 1 == replicas && followers.iter().all(is_current)
+    };
+    session.await_answer("$JS.API.STREAM.INFO.BULK", is_done).map(drop)
+}
