@@ -1,7 +1,5 @@
 //! `NatsAutoscaler`: as many workers as there is work, judged by what the servers say.
 
-#![expect(clippy::duplicated_attributes, reason = "printer columns share the names of their attributes")]
-
 pub mod schedule;
 pub mod source;
 pub mod status;
