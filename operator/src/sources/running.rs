@@ -1,7 +1,7 @@
 //! The jobs that workers are running, and how long they may take. Pure.
 //!
-//! Myelin reports them. With any other server, a message counts as running during its first attempt, and during a later
-//! one if a worker has no open pull. It is then as old as the first poll whose jobs may not all have ended.
+//! Myelin reports them. With any other server, every unacknowledged message counts as running. It is then as old as
+//! the first poll whose jobs may not all have ended.
 
 use std::collections::VecDeque;
 
@@ -70,7 +70,7 @@ impl Tracker {
         let ended = (queue.finished + queue.given_up - earlier.finished - earlier.given_up).max(0.0);
         self.ended += ended;
         let (first_attempts, without_pull) = (queue.first_attempts(), queue.without_pull(replicas.into()));
-        let jobs = queue.running.map_or_else(|| first_attempts.max(without_pull), |own| own.count);
+        let jobs = queue.running_max();
         let age = queue.running.map_or_else(|| self.age_from_polls(at, queue, jobs), |own| own.longest);
         self.last = Some((at, *queue, age));
 
@@ -129,11 +129,12 @@ mod tests {
     }
 
     #[test]
-    fn a_retry_runs_if_a_worker_has_stopped_asking() {
-        let jobs = |queue| observe([queue])[0].jobs;
-        assert_eq!(jobs(Queue { retrying: 100.0, ..queue(100.0, 6.0, 0.0) }), 0);
-        assert_eq!(jobs(Queue { redelivered: 100.0, ..queue(100.0, 6.0, 0.0) }), 0, "on nats-server");
-        assert_eq!(jobs(Queue { retrying: 100.0, ..queue(100.0, 4.0, 0.0) }), 2);
+    fn without_job_states_a_retry_may_be_long_but_occupies_no_worker_that_keeps_asking() {
+        let on_myelin = Queue { retrying: 3.0, ..queue(3.0, 6.0, 0.0) };
+        for retries in [on_myelin, Queue { redelivered: 3.0, ..queue(3.0, 6.0, 0.0) }] {
+            let seen = observe([Queue::default(), retries, retries]);
+            assert_eq!(seen[2], Running { jobs: 3, workers: 0, seconds: 50.0 });
+        }
     }
 
     #[test]
