@@ -210,7 +210,7 @@ fn loads(pods: &[Pod], jobs: &[Jobs]) -> (Vec<Load>, Option<String>) {
     let problem = match stray.filter(|_| pods.iter().zip(&matched).any(|(pod, sums)| is_suspect(pod, *sums)))
     {
         _ if hidden > 0 => Some(
-            "some jobs came through a leafnode, a gateway or a leader change, which hides their workers"
+            "a push consumer, a leafnode, a gateway or a leader change hides the workers of some jobs"
                 .to_owned(),
         ),
         Some(worker) => Some(format!(
@@ -228,7 +228,9 @@ fn owners(pods: &[Pod], worker: &Worker) -> Vec<usize> {
         |is_owner: &dyn Fn(&Pod) -> bool| Vec::from_iter((0..pods.len()).filter(|at| is_owner(&pods[*at])));
     let named = find(&|pod| pod.metadata.name.as_ref().is_some_and(|name| contains_name(&worker.name, name)));
     let address = worker.address.parse::<IpAddr>().ok();
-    if named.is_empty() { find(&|pod| addresses(pod).any(|own| Some(own) == address)) } else { named }
+    let addressed = find(&|pod| addresses(pod).any(|own| Some(own) == address));
+    // A name such as `worker-0` may be a pod's by chance.
+    if addressed.len() == 1 || named.is_empty() { addressed } else { named }
 }
 
 /// Whether the text has the name, and not only as a part of a longer word or number.
@@ -340,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_belongs_to_the_pod_that_it_names_or_else_to_its_address() {
+    fn a_connection_belongs_to_the_pod_with_its_address_or_else_to_the_one_that_it_names() {
         use Load::{Idle, Occupied, Shared};
         for (workers, expected, problem) in [
             (
@@ -349,7 +351,12 @@ mod tests {
                 "",
             ),
             (&[("127.0.0.6", "w-10", 1, 0)], [Idle, Occupied, Idle], ""),
-            (&[("10.0.0.3", "shop/w-1:7", 1, 0), ("127.0.0.6", "app-w-2", 0, 1)], [Occupied, Idle, Idle], ""),
+            (&[("10.0.0.3", "w-1", 1, 0), ("10.0.0.1", "w-1", 0, 1)], [Idle, Idle, Occupied], ""),
+            (
+                &[("127.0.0.6", "shop/w-1:7", 1, 0), ("127.0.0.6", "app-w-2", 0, 1)],
+                [Occupied, Idle, Idle],
+                "",
+            ),
             (
                 &[("127.0.0.6", "worker", 1, 0), ("10.0.0.3", "", 0, 1)],
                 [Shared, Shared, Idle],
