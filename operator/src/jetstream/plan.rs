@@ -386,21 +386,20 @@ fn existing<C: Config>(
         };
         return Plan::new(Step::Nothing, reason, changes);
     }
-    let may_change = match rules.drift {
-        DriftPolicy::Correct => true,
-        DriftPolicy::Report | DriftPolicy::Ignore => {
-            !rules.prevent_update && (unmarked || rules.spec_changed)
+    // A client that declares the whole configuration removes the owner mark along with the settings.
+    let adopts = unmarked && (!rules.applied || rules.spec_changed || changes.is_empty());
+    if rules.drift != DriftPolicy::Correct && (rules.prevent_update || !adopts && !rules.spec_changed) {
+        let next = marked(present, rules);
+        if unmarked && !rules.prevent_update && validate(&next).is_ok() {
+            let step = Step::Update(Box::new(next));
+            return Plan { adopts: true, ..Plan::new(step, "restoring the owner mark", Vec::new()) };
         }
-    };
-    if !may_change {
         let why = if rules.prevent_update { "preventUpdate is true" } else { "driftPolicy is not Correct" };
         return Plan::new(Step::Leave, format!("the server differs from the spec, and {why}"), changes);
     }
     let next = marked(&wanted, rules);
     match validate(&next) {
         Ok(_) => {
-            // A client that declares the whole configuration removes the owner mark along with the settings.
-            let adopts = unmarked && (!rules.applied || rules.spec_changed || changes.is_empty());
             let reason = match (adopts, changes.is_empty()) {
                 (true, true) => "adopting the existing configuration".to_owned(),
                 (true, false) => "adopting and updating the existing configuration".to_owned(),

@@ -259,6 +259,21 @@ fn what_another_object_manages_is_never_touched() {
 }
 
 #[test]
+fn a_client_that_removes_the_owner_mark_keeps_its_settings_unless_drift_is_corrected() {
+    let declared = shown(&desired_stream(json!({ "maxMsgs": 7 })), None, 5);
+    for (drift, applied, max_msgs) in [
+        (DriftPolicy::Correct, true, -1),
+        (DriftPolicy::Report, true, 7),
+        (DriftPolicy::Ignore, true, 7),
+        (DriftPolicy::Ignore, false, -1),
+    ] {
+        let plan = stream(&desired_stream(json!({})), Some(&declared), &Rules { drift, applied, ..rules() });
+        let Step::Update(config) = plan.step else { panic!("{plan:?}") };
+        assert_eq!((config.max_msgs, config.metadata.contains_key(OWNER)), (max_msgs, true), "{drift:?}");
+    }
+}
+
+#[test]
 fn drift_is_treated_as_the_policy_says() {
     let drifted = |rules: Rules| {
         let present = shown(&desired_stream(json!({ "maxMsgs": 7 })), Some(&mark()), 5);
