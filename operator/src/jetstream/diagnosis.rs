@@ -8,7 +8,7 @@ use crd::NatsCluster;
 use crd::conditions::Reason;
 use kube::Api;
 
-use super::asset::Asset;
+use super::asset::{Asset, Found};
 use super::reconciler::Reconciler;
 use crate::connection::jetstream::Js;
 use crate::connection::problem::Problem;
@@ -79,7 +79,8 @@ async fn taken_subject(js: &Js<'_>, wanted: &StreamConfig) -> Option<String> {
         let names = js.streams_of_subject(subject).await.ok()?;
         if let Some(other) = names.iter().find(|name| **name != wanted.name) {
             return Some(format!(
-                "subject `{subject}` overlaps with stream `{other:.255}`: change the subjects of one of the two"
+                "subject `{subject}` overlaps with stream `{other:.255}`: change the subjects of one of the two; \
+                 for a stream without a resource, use `nats stream edit`"
             ));
         }
     }
@@ -91,13 +92,16 @@ pub(super) async fn find_mistake(
     js: &Js<'_>,
     consumer: &ConsumerConfig,
     stream: &StreamConfig,
+    found: Option<&Found>,
 ) -> Option<String> {
     if let Some(mistake) = find_own_mistake(consumer, stream) {
         return Some(mistake);
     }
-    let subject = Some(&consumer.dead_letter_subject).filter(|own| !own.is_empty())?;
+    // An import may lead to another account's stream, which only a stored letter shows.
+    let has_stored = matches!(found, Some(Found::Consumer(info)) if info.health.as_ref().is_some_and(|own| own.dead_lettered.count > 0));
+    let subject = Some(&consumer.dead_letter_subject).filter(|own| !own.is_empty() && !has_stored)?;
     js.streams_of_subject(subject).await.ok()?.is_empty().then(|| {
-        format!("no stream of the account stores deadLetterSubject `{subject}`, so failed jobs stay pending: create one")
+        format!("no stream of the account stores deadLetterSubject `{subject}`: create one, unless the account imports that subject")
     })
 }
 

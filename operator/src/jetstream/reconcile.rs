@@ -350,7 +350,8 @@ async fn advance_consumer<K: Asset>(
         let facts = goal.facts(found.as_ref(), status.resume_at(), reconciler.now);
         decision.settle(&plan::consumer(&facts, &rules));
     }
-    decision.mistake = Box::pin(diagnosis::find_mistake(&site.js, goal.completed, goal.stream)).await;
+    decision.mistake =
+        Box::pin(diagnosis::find_mistake(&site.js, goal.completed, goal.stream, found.as_ref())).await;
     Ok(decision)
 }
 
