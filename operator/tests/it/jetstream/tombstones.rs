@@ -34,8 +34,10 @@ enum Step {
 use Step::{ApplyConsumer, ApplyStream, PruneConsumer, PruneStream};
 
 /// Each order begins with the resources `a`, and ends with those of this suffix.
-const ORDERS: [(&[Step], &str); 7] = [
-    // A rename by Helm, Flux, or Argo CD with `PruneLast`.
+const ORDERS: [(&[Step], &str); 8] = [
+    // A rename by Flux, which prunes in reverse order.
+    (&[ApplyConsumer("b"), ApplyStream("b"), PruneStream("a"), PruneConsumer("a")], "b"),
+    // A rename by Helm, or by Argo CD with `PruneLast`.
     (&[ApplyConsumer("b"), ApplyStream("b"), PruneConsumer("a"), PruneStream("a")], "b"),
     // Its rollback.
     (
@@ -51,7 +53,7 @@ const ORDERS: [(&[Step], &str); 7] = [
         ],
         "a",
     ),
-    // A rename by Argo CD, which prunes first and waits for that, in one wave or several.
+    // A rename by Argo CD, which prunes first, in one wave or several.
     (&[PruneConsumer("a"), PruneStream("a"), ApplyStream("b"), ApplyConsumer("b")], "b"),
     (&[PruneStream("a"), ApplyStream("b"), PruneConsumer("a"), ApplyConsumer("b")], "b"),
     (&[PruneConsumer("a"), ApplyConsumer("b"), PruneStream("a"), ApplyStream("b")], "b"),
