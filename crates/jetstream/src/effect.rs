@@ -87,7 +87,7 @@ impl Effect {
 /// An advisory or metric. The driver adds the id, time and domain, and chooses the subject.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Advisory {
-    /// A consumer was created, updated or deleted.
+    /// A consumer was created or deleted.
     Consumer(advisory::ConsumerAction),
     /// A consumer was paused or resumed.
     Paused(advisory::ConsumerPause),

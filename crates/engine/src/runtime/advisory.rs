@@ -66,11 +66,10 @@ pub(crate) fn from_stream(shared: &Shared, outgoing: &mut Outgoing, account: &st
         }};
     }
     match advisory {
-        Advisory::Consumer(body) => match body.action {
-            Action::Create => consumer_event!("ADVISORY.CONSUMER.CREATED", body),
-            Action::Modify => consumer_event!("ADVISORY.CONSUMER.UPDATED", body),
-            Action::Delete => consumer_event!("ADVISORY.CONSUMER.DELETED", body),
-        },
+        Advisory::Consumer(body) if body.action == Action::Create => {
+            consumer_event!("ADVISORY.CONSUMER.CREATED", body)
+        }
+        Advisory::Consumer(body) => consumer_event!("ADVISORY.CONSUMER.DELETED", body),
         Advisory::Paused(body) => consumer_event!("ADVISORY.CONSUMER.PAUSE", body),
         Advisory::Pinned(body) => consumer_event!("ADVISORY.CONSUMER.PINNED", body),
         Advisory::Unpinned(body) => consumer_event!("ADVISORY.CONSUMER.UNPINNED", body),

@@ -212,7 +212,7 @@ impl Consumer {
         }
     }
 
-    /// Announces that the consumer was created, updated or deleted.
+    /// Announces that the consumer was created or deleted.
     pub(crate) fn advise_action(&self, ctx: &mut Context<'_>, action: Action) {
         leader::advisory::action(ctx, self.committed.definition(), action);
     }

@@ -30,7 +30,7 @@ pub(super) fn advise(ctx: &mut Context<'_>, advisory: Advisory) {
     ctx.effects.push(Effect::Advise(Box::new(advisory)));
 }
 
-/// Announces that the consumer was created, updated or deleted.
+/// Announces that the consumer was created or deleted.
 pub(crate) fn action(ctx: &mut Context<'_>, consumer: &Definition, action: Action) {
     let advisory = ConsumerAction {
         stream: ctx.facts.name().to_owned(),

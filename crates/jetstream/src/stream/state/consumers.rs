@@ -351,14 +351,8 @@ impl Consumers {
     pub(crate) fn update(&mut self, ctx: &mut Context<'_>, id: u64, update: Update) -> Option<Filter> {
         let indexed = |consumer: &Consumer| (consumer.filter().clone(), pushed(id, consumer));
         let (before, pushed_before) = self.get(id).map(indexed)?;
-        let is_leading = self.is_leading;
         self.call(ctx, id, |consumer, ctx| {
-            let old = Arc::clone(consumer.config());
             consumer.finish_update(ctx, update);
-            // A pause has its own advisory.
-            if is_leading && old.pause_until == consumer.config().pause_until {
-                consumer.advise_action(ctx, Action::Modify);
-            }
             ctx.effects.push(Effect::ConsumerAdded(
                 consumer.name().into(),
                 id,
