@@ -26,7 +26,7 @@ use super::plan::{self, DeletionRules, Removal};
 use super::pool::Shared;
 use super::reconciler::Reconciler;
 use super::report;
-use super::retained_stream::{self, COMMAND_GAP, Verdict};
+use super::retained_stream::{self, Verdict};
 use super::state::label;
 use super::successor::{self, Successor};
 use super::tombstones::{self, Origin};
@@ -224,26 +224,36 @@ async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
         if let Some(until) = kept_until {
             return Ok(End::Kept(until, pause, what));
         }
-        let displacement = reconciler.state.memory(&reconciler.uid).displacement;
-        let verdict = match overridden {
-            true => Verdict::Goes,
-            false => retained_stream::judge(reconciler, &js, &target, displacement).await?,
-        };
-        match (verdict, pending(reconciler, renames::after_deletion(reconciler.object, COMMAND_GAP))) {
-            (Verdict::Stays, _) => {
-                let note = format!(
-                    "{what} stays on the server, because its stream outlives its own resource: deletionPolicy Delete would delete it"
-                );
-                return Ok(End::Released(EventType::Normal, "Retained", note));
-            }
-            (Verdict::MayStay, Some(until)) => return Ok(End::Kept(until, pause, what)),
-            _ => {}
+        if !overridden && let Some(end) = keep_with_stream(reconciler, &js, (&target, &what), pause).await? {
+            return Ok(end);
         }
     }
     if protected && matches!(removal, Removal::Delete) {
         target.confirm_empty(&js).await?;
     }
     apply(reconciler, (&js, &shared), (&target, what), removal).await
+}
+
+/// `None` unless a consumer stays with its stream, or waits for the deletion of the stream's resource.
+async fn keep_with_stream<K: Asset>(
+    reconciler: &Reconciler<'_, K>,
+    js: &Js<'_>,
+    (target, what): (&Target, &str),
+    pause: Duration,
+) -> Result<Option<End>, Problem> {
+    let displacement = reconciler.state.memory(&reconciler.uid).displacement;
+    Ok(match retained_stream::judge(reconciler, js, target, displacement).await? {
+        Verdict::Goes => None,
+        // Nothing triggers a reconcile when the stream's resource or the namespace goes.
+        Verdict::MayStay(gap) => pending(reconciler, renames::after_deletion(reconciler.object, gap))
+            .map(|until| End::Kept(until, pause.min(PAUSE_MAX), what.to_owned())),
+        Verdict::Stays => {
+            let note = format!(
+                "{what} stays on the server, because its stream outlives its own resource: deletionPolicy Delete would delete it"
+            );
+            Some(End::Released(EventType::Normal, "Retained", note))
+        }
+    })
 }
 
 /// Until when the data is still kept for a successor.

@@ -11,19 +11,23 @@ use crd::jetstream::metadata::OWNER;
 use super::asset::{Asset, Status, Target};
 use super::holder::{self, Holder};
 use super::reconciler::Reconciler;
-use super::tombstones::Displacement;
+use super::tombstones::{self, Displacement};
 use crate::connection::jetstream::Js;
 use crate::connection::problem::Problem;
+use crate::kubernetes::renames;
 
 /// The time between the deletions of one `kubectl delete`, for which a consumer of a retained stream waits.
-pub(super) const COMMAND_GAP: Duration = Duration::from_secs(2);
+const COMMAND_GAP: Duration = Duration::from_secs(2);
+/// The same between two waves of Argo CD, which waits for whole rollouts and for pods to stop. It is bounded, because an interest
+/// stream keeps every message for a consumer that was removed on purpose.
+const WAVE_GAP: Duration = Duration::from_hours(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// The stream does not keep the consumer.
     Goes,
-    /// It would, if its resource were deleted too.
-    MayStay,
+    /// It would, if its resource were deleted too, at most this long after the consumer's.
+    MayStay(Duration),
     Stays,
 }
 
@@ -66,7 +70,11 @@ pub(super) async fn judge<K: Asset>(
         let is_beside = holder.key.namespace == reconciler.key.namespace;
         let has_gone =
             holder.is_deleted || is_replaced || is_beside && reconciler.is_namespace_ending().await?;
-        return Ok(if has_gone { Verdict::Stays } else { Verdict::MayStay });
+        // Only a tombstone can wait that long, because the tool waits for the resource itself.
+        let is_pruned_first = tombstones::origin(reconciler.object).is_some()
+            && renames::prune_wave(reconciler.object) > holder.prune_wave;
+        let gap = if is_pruned_first { WAVE_GAP } else { COMMAND_GAP };
+        return Ok(if has_gone { Verdict::Stays } else { Verdict::MayStay(gap) });
     }
     if holder.uid != owner.uid {
         let text = format!("waiting until stream `{}` is deleted or adopted", target.stream);

@@ -18,6 +18,7 @@ use super::desired::Desired;
 use super::index::ObjectKey;
 use crate::context::Context;
 use crate::error::Error;
+use crate::kubernetes::renames;
 
 const SUFFIX: &str = ".deleted";
 /// The longest name of a Kubernetes object.
@@ -82,7 +83,8 @@ async fn try_create<K: Asset>(context: &Context, object: &K, status: &K::Status)
     let mut copy = DynamicObject::new(&name, &resource).data(json!({ "spec": stored.data["spec"] }));
     copy.finalizers_mut().push(K::FINALIZER.to_owned());
     copy.annotations_mut().insert(TOMBSTONE_OF.to_owned(), format!("{}/{uid}", key.name));
-    copy.annotations_mut().extend(stored.annotations().clone().remove_entry(CONTROLLER_CLASS));
+    let is_copied = |key: &str| key == CONTROLLER_CLASS || renames::WAVE_KEYS.contains(&key);
+    copy.annotations_mut().extend(stored.annotations().clone().into_iter().filter(|(key, _)| is_copied(key)));
     let tombstone = writer.get_or_create::<K>(&key.namespace, &copy).await?;
     if origin(&tombstone).is_none_or(|own| own.uid != uid) || !has_finalizer(&tombstone) {
         return Ok(false);

@@ -26,6 +26,10 @@ const TOOL_KEYS: [&str; 10] = [
     "config.k8s.io/owning-inventory",
     "kapp.k14s.io/app",
 ];
+const SYNC_WAVE: &str = "argocd.argoproj.io/sync-wave";
+const SYNC_OPTIONS: &str = "argocd.argoproj.io/sync-options";
+/// The annotations that [`prune_wave`] reads.
+pub const WAVE_KEYS: [&str; 2] = [SYNC_WAVE, SYNC_OPTIONS];
 /// The reasons that applying or deleting another resource can clear. A server refuses a stream, for example, while
 /// another has its subjects or its share of a limit.
 const CLEARED_BY_OTHERS: [Reason; 9] = [
@@ -66,6 +70,16 @@ pub fn successor_deadline(settings: &Settings, object: &impl ResourceExt) -> Opt
 #[must_use]
 pub fn after_deletion(object: &impl ResourceExt, length: Duration) -> Option<Timestamp> {
     end(object.meta().deletion_timestamp.as_ref()?.0, length)
+}
+
+/// Argo CD prunes from the highest wave to the lowest, and finishes each before it begins the next.
+#[must_use]
+pub fn prune_wave(object: &impl ResourceExt) -> i64 {
+    let get = |key| object.annotations().get(key).map_or("", String::as_str);
+    if get(SYNC_OPTIONS).split(',').any(|option| option.trim() == "PruneLast=true") {
+        return i64::MIN;
+    }
+    get(SYNC_WAVE).parse().unwrap_or(0)
 }
 
 /// Turns `Stalled` false while the rest of a deployment may still clear its cause. Returns when that ends.
@@ -140,6 +154,15 @@ mod tests {
             assert_eq!(deadline("", metadata), expected);
         }
         assert_eq!(successor_deadline(&settings(""), &object(flux(), false)), None);
+    }
+
+    #[test]
+    fn the_prune_wave_follows_the_annotations_of_argo_cd() {
+        let wave = |annotations| prune_wave(&object(json!({ "annotations": annotations }), false));
+        assert_eq!(wave(json!({})), 0);
+        assert_eq!(wave(json!({ SYNC_WAVE: "first" })), 0);
+        assert_eq!(wave(json!({ SYNC_WAVE: "-2", SYNC_OPTIONS: "PruneLast=false" })), -2);
+        assert_eq!(wave(json!({ SYNC_WAVE: "3", SYNC_OPTIONS: "Replace=true, PruneLast=true" })), i64::MIN);
     }
 
     #[test]

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use ::crd::annotation::DELETION_OVERRIDE;
 use ::crd::jetstream::metadata::OWNER;
 use ::crd::jetstream::{Account, Consumer, Stream};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Secret;
+use kube::api::{Patch, PatchParams};
 use operator::context::Context;
 use operator::kubernetes::writer::Failpoint;
 use operator::metrics::Metrics;
@@ -166,6 +168,41 @@ async fn a_consumer_stays_only_with_a_stream_that_outlives_its_resource() {
         until(name, async || (application.state().await == expected).then_some(())).await;
     });
     join_all(runs).await;
+}
+
+async fn annotate_consumer(world: &World, name: &str, annotations: Value) {
+    let patch = Patch::Merge(json!({ "metadata": { "annotations": annotations } }));
+    world.api::<Consumer>().patch(name, &PatchParams::default(), &patch).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_consumer_of_a_later_sync_wave_waits_beyond_the_window_for_its_retained_stream() {
+    let (world, broker) = world(SHORT).await;
+    let person = broker.person("a");
+    let pruned = async |name: &str, policy: &str, wave: &str| {
+        let fields = [json!({ "retention": "interest", "deletionPolicy": policy }), json!({})];
+        let application = Application::new(&world, &person, name, fields).await;
+        annotate_consumer(&world, &format!("{name}-a"), json!({ "argocd.argoproj.io/sync-wave": wave }))
+            .await;
+        application.take(PruneConsumer("a")).await;
+        application
+    };
+    let (followed, alone) = (pruned("followed", "Retain", "1").await, pruned("alone", "Retain", "1").await);
+    // These are pruned later, so the first two have outlasted the window when they are gone.
+    for (name, policy, wave) in [("same-wave", "Retain", "0"), ("not-retained", "Delete", "1")] {
+        let application = pruned(name, policy, wave).await;
+        until_gone::<Consumer>(&world, &format!("{name}-a.deleted")).await;
+        assert_eq!(application.state().await, (Some(0), None), "{name}");
+    }
+    for step in [PruneStream("a"), ApplyStream("a"), ApplyConsumer("a")] {
+        followed.take(step).await;
+    }
+    followed.until_ready("a").await;
+    assert_eq!((followed.state().await, alone.state().await), ((Some(2), Some(1)), (Some(2), Some(1))));
+
+    annotate_consumer(&world, "alone-a.deleted", json!({ DELETION_OVERRIDE: "alone-a.deleted" })).await;
+    until_gone::<Consumer>(&world, "alone-a.deleted").await;
+    assert_eq!(alone.state().await, (Some(0), None));
 }
 
 #[tokio::test]
