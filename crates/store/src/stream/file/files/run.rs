@@ -239,8 +239,10 @@ impl NewFile {
         Ok(())
     }
 
+    /// Writes and frees the buffer, and syncs.
     pub(crate) fn sync(&mut self) -> Result<(), Fault> {
         self.flush()?;
+        self.buffer = Vec::new();
         Ok(self.file.sync()?)
     }
 

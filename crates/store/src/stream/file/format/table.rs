@@ -138,7 +138,8 @@ impl Writer {
         page.store(sink, level)
     }
 
-    fn store_leaves(&mut self, sink: &mut dyn Sink) -> Result<(), Fault> {
+    /// Ends the extent. The writer then holds one page of each level.
+    pub(crate) fn store_leaves(&mut self, sink: &mut dyn Sink) -> Result<(), Fault> {
         std::mem::take(&mut self.full_leaves).iter().try_for_each(|leaf| self.store(sink, leaf, 0))
     }
 

@@ -171,6 +171,15 @@ impl Output {
         Subject { number, state }.encode(&mut self.buffer);
         self.subjects.push(&mut self.file, name, &self.buffer)
     }
+
+    /// Writes all full pages, because any number of streams can have a paused merge.
+    fn pause(&mut self) -> Result<(), Fault> {
+        for table in [&mut self.subjects, &mut self.postings, &mut self.slices] {
+            table.store_leaves(&mut self.file)?;
+        }
+        // One sync of a whole large run would hold up the WAL's.
+        self.file.sync()
+    }
 }
 
 #[derive(Debug)]
@@ -247,8 +256,7 @@ impl Merge {
             };
             *budget = budget.saturating_sub(work);
         }
-        // One sync of a whole large run would hold up the WAL's.
-        out.file.sync()?;
+        out.pause()?;
         self.output = Some(out);
         Ok(None)
     }
