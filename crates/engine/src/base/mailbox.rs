@@ -20,6 +20,8 @@ const OPTIONAL_MAX: usize = 4096;
 const QUIET_MAX: usize = 4;
 /// Client inputs per turn, so that control input and deliveries are not starved.
 pub(crate) const TURN_MESSAGES: usize = 2048;
+/// More queued inputs are a burst. The lanes keep room for this many after [`Mailbox::shrink`].
+pub(crate) const BURST_INPUTS: usize = 256;
 
 /// An input that counts against the byte limit of the client lane.
 pub(crate) trait Weighted {
@@ -136,19 +138,22 @@ impl<T: Weighted> Mailbox<T> {
         self.is_congested.load(Relaxed)
     }
 
-    /// Moves all control input and one turn's client input into the empty `inputs`.
-    pub(crate) fn take(&self, inputs: &mut VecDeque<T>, control_only: bool) {
+    /// Moves all control input and one turn's client input into the empty `inputs`. Returns the number of inputs that
+    /// were queued.
+    pub(crate) fn take(&self, inputs: &mut VecDeque<T>, control_only: bool) -> usize {
         let mut queue = self.queue.lock();
+        let queued = queue.control.len() + queue.clients.len();
         queue.is_waiting = false;
         queue.control_only = control_only;
         queue.optional = 0;
         std::mem::swap(&mut queue.control, inputs);
         if control_only {
-            return;
+            return queued;
         }
         if queue.clients.len() <= TURN_MESSAGES && queue.bytes <= self.turn_bytes {
             inputs.append(&mut queue.clients);
-            return self.set_bytes(&mut queue, 0);
+            self.set_bytes(&mut queue, 0);
+            return queued;
         }
         let (end, mut bytes) = (inputs.len() + TURN_MESSAGES, 0);
         while inputs.len() < end
@@ -160,6 +165,15 @@ impl<T: Weighted> Mailbox<T> {
         }
         let left = queue.bytes - bytes;
         self.set_bytes(&mut queue, left);
+        queued
+    }
+
+    /// Frees the room that a burst has left in the lanes, and in the `inputs` of [`Self::take`].
+    pub(crate) fn shrink(&self, inputs: &mut VecDeque<T>) {
+        inputs.shrink_to(BURST_INPUTS);
+        let mut queue = self.queue.lock();
+        queue.control.shrink_to(BURST_INPUTS);
+        queue.clients.shrink_to(BURST_INPUTS);
     }
 
     /// Arms the waker unless input is queued.

@@ -48,6 +48,7 @@ use store::disk::Failure;
 use crate::base::clock::{TICK, time_without_step};
 use crate::base::health::{Fault, Report};
 use crate::base::host::{Machine, Now, Wait, Waker};
+use crate::base::mailbox::BURST_INPUTS;
 use crate::base::wal_batch::Receipt;
 use crate::directory::AccountEntry;
 use crate::peer::cluster::GroupStatus;
@@ -75,6 +76,8 @@ const SMALL_TURN_INPUTS: usize = 8;
 const TRANSFER_POLL: Duration = Duration::from_millis(5);
 /// How long a stop waits for work that runs in steps. The clients of all streams are disconnected meanwhile.
 const STEPS_AT_STOP_MAX: Duration = Duration::from_secs(1);
+/// How long the mailbox keeps the room of a burst, so that a busy shard does not allocate it again and again.
+const BURST_KEPT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Shard {
     replicas: Replicas,
@@ -88,6 +91,8 @@ pub(crate) struct Shard {
     wal_time: Duration,
     /// Empty between turns, and kept for its allocation.
     inputs: VecDeque<ShardInput>,
+    /// When to free the room of the last burst of input.
+    shrink_due: Option<Duration>,
     /// Bytes of the Raft batches in this turn.
     received_bytes: usize,
     is_small_turn: bool,
@@ -108,6 +113,7 @@ impl Shard {
             open_blocks: OpenBlocks::default(),
             wal_time: Duration::ZERO,
             inputs: VecDeque::new(),
+            shrink_due: None,
             received_bytes: 0,
             is_small_turn: false,
             next_tick: Duration::ZERO,
@@ -302,6 +308,9 @@ impl Shard {
         for group in replicas.cx.agenda.transferring.clone() {
             replicas.with(group, Replica::advance_handover);
         }
+        if self.shrink_due.take_if(|due| *due <= now.monotonic).is_some() {
+            replicas.cx.mailbox.shrink(&mut self.inputs);
+        }
         self.maintenance.run(replicas, replicas.cx.number);
         lifecycle::advance_reopens(replicas);
         self.tasks.poll(replicas);
@@ -373,6 +382,7 @@ impl Shard {
             cx.wal.due(),
             cx.reopens.due(),
             self.tasks.due(),
+            self.shrink_due,
             needs_tick.then_some(self.next_tick),
             (!agenda.transferring.is_empty()).then(|| *monotonic + TRANSFER_POLL),
             Some(self.maintenance.due()),
@@ -384,9 +394,12 @@ impl Shard {
 impl Machine for Shard {
     fn turn(&mut self) {
         let mut inputs = std::mem::take(&mut self.inputs);
-        self.replicas.cx.mailbox.take(&mut inputs, self.holds_clients_back());
+        let queued = self.replicas.cx.mailbox.take(&mut inputs, self.holds_clients_back());
         self.replicas.cx.admission.backlog_bytes_max = self.replicas.cx.mailbox.bytes_max();
         self.read_clock();
+        if queued > BURST_INPUTS {
+            self.shrink_due = Some(self.replicas.cx.now.monotonic + BURST_KEPT);
+        }
         self.is_small_turn = inputs.len() <= SMALL_TURN_INPUTS;
         let was_running = self.replicas.cx.phase == Phase::Running;
         for input in inputs.drain(..).filter(|input| was_running || is_needed_to_stop(input)) {
