@@ -196,7 +196,8 @@ impl DeadLetters {
             }
         }
         if self.is_empty() {
-            self.prefix = HeldPrefix::default();
+            // An empty hash table would keep its capacity.
+            (self.prefix, self.subjects) = Default::default();
         }
     }
 }
@@ -250,6 +251,15 @@ mod tests {
         assert_eq!(search(&mut held, &store, None, 1), (Some(1001), 1));
         held.release(1, 500);
         assert_eq!(search(&mut held, &store, None, 1), (Some(500), 1));
+    }
+
+    #[test]
+    fn the_last_release_frees_the_table_of_subjects() {
+        let (store, rules) = (store_with(3), Rules::new(&StreamConfig::default()));
+        let mut held = DeadLetters::default();
+        (1..=3).for_each(|sequence| held.hold(&store, &rules, 1, sequence).unwrap());
+        (1..=3).for_each(|sequence| drop(held.release(1, sequence)));
+        assert_eq!(held.subjects.allocation_size(), 0);
     }
 
     #[test]
