@@ -171,7 +171,11 @@ impl MemoryStore {
         // A sum that pauses has to include the messages that arrive meanwhile.
         let end = if pause == PauseAt::NEVER { last } else { u64::MAX };
         let inside = &|id, _| Some(self.subjects.count(id, &(first..=end)));
-        let rules = Rules { budget: messages as usize / 2, wants_all: false, inside };
+        // A subject costs about as much as two messages, so giving up and scanning costs two scans. With no more
+        // subjects than messages, finishing the sum is never worse.
+        let has_few_subjects = self.subjects.index().len() as u64 <= messages;
+        let budget = if has_few_subjects { usize::MAX } else { messages as usize / 2 };
+        let rules = Rules { budget, wants_all: false, inside };
         let totals =
             self.sums.advance((self.subjects.index(), &self.meter), (filter, count), &rules, pause)?;
         let later = self
