@@ -332,6 +332,11 @@ impl Blocks {
         }
     }
 
+    /// Keeps the layout of a block for the next read.
+    pub(crate) fn set_cursor(&mut self, number: u64, layout: Layout) {
+        self.cursor.get_mut().index = Some((number, Arc::new(Index::without_subjects(layout))));
+    }
+
     pub(crate) fn release_cursor(&mut self) {
         let cursor = self.cursor.get_mut();
         (cursor.index, cursor.slice) = (None, None);

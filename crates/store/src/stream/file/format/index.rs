@@ -47,6 +47,10 @@ impl Index {
         Self { layout, subjects: Vec::new(), names: Names::from_iter([]) }
     }
 
+    pub(crate) fn into_layout(self) -> Layout {
+        self.layout
+    }
+
     /// An index that was read from disk; `None` if a subject has no name.
     pub(crate) fn from_parts(layout: Layout, subjects: Vec<u32>, mut names: Names) -> Option<Self> {
         for (slot, id) in subjects.iter().enumerate().filter(|(_, id)| **id != UNKNOWN) {

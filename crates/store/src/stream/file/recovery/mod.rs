@@ -322,6 +322,10 @@ impl Builder {
             return;
         }
         match source {
+            // The stream's first read is that of its first message, for the time in its state.
+            IndexSource::File if self.blocks.list.is_empty() => {
+                self.blocks.set_cursor(meta.number, index.into_layout());
+            }
             IndexSource::File => {}
             IndexSource::Scan => block.index_location = IndexLocation::Memory(Arc::new(index)),
             IndexSource::ScanOfActive => {

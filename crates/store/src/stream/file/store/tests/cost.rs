@@ -129,6 +129,20 @@ fn a_base_reads_nothing_for_the_deletions_in_blocks_with_gaps() {
 }
 
 #[test]
+fn a_start_reads_the_index_of_the_first_block_once() {
+    let disk = FaultDisk::new(1);
+    let mut store = open(&disk);
+    (1..=25).for_each(|sequence| append(&mut store, sequence, "common"));
+    store.remove(1, false).unwrap();
+    checkpoint(&mut store);
+    let store = open(&disk);
+    work::take();
+    let state = store.state();
+    assert_eq!((state.first_sequence, state.first_timestamp), (2, Some(Timestamp(2))));
+    assert_eq!(work::take(), [0, 0]);
+}
+
+#[test]
 fn compaction_keeps_up_with_steady_deletions() {
     let (mut store, mut random) = (open(&FaultDisk::new(1)), 1_u64);
     let mut live = Vec::from_iter(1..=1000);
