@@ -40,7 +40,7 @@ impl Capture<'_> {
         let requested = self.checkpoints.requested_compaction.take();
         self.close_for_compaction(requested)?;
         self.blocks.shared.ensure_dir()?;
-        self.update_items(&changes);
+        changes.into_iter().for_each(|(name, value)| self.checkpoints.set_item(name, value));
         let base = self.checkpoints.needs_base || self.checkpoints.journal.needs_new_base();
         self.checkpoints.scrub.take_if(|_| base);
         // Compaction waits for repairs: it would stop at the same unreadable message every time.
@@ -72,7 +72,7 @@ impl Capture<'_> {
             blocks: self.capture_meta(&positions, base),
             dead,
             erase,
-            items: if base { self.all_items() } else { changes },
+            items: self.checkpoints.take_items(base),
             hints: capture_hints(self.blocks, &positions, base),
         };
         let outcome_slot = OutcomeSlot::default();
@@ -115,21 +115,6 @@ impl Capture<'_> {
             }
         }
         Ok(trims)
-    }
-
-    fn update_items(&mut self, changes: &[(Box<str>, Option<Bytes>)]) {
-        for (name, value) in changes {
-            let old = match value {
-                Some(value) => self.checkpoints.items.insert(name.clone(), value.clone()),
-                None => self.checkpoints.items.remove(name),
-            };
-            self.checkpoints.journal.add_obsolete(old.map_or(0, |old| old.len()));
-        }
-    }
-
-    fn all_items(&self) -> Vec<(Box<str>, Option<Bytes>)> {
-        let held = self.checkpoints.items.iter();
-        held.map(|(name, value)| (name.clone(), Some(value.clone()))).collect()
     }
 
     /// Closes the active block if it has an erased message in a compressed or encrypted chunk, because

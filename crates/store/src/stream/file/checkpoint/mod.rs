@@ -6,7 +6,10 @@ pub(super) mod job;
 mod outcome;
 pub(super) mod snapshot;
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
 
 use self::job::Outcome;
 use self::snapshot::Pins;
@@ -25,6 +28,8 @@ pub(crate) type OutcomeSlot = Arc<Mutex<Option<Outcome>>>;
 pub(crate) struct Checkpoints {
     pub next_block: u64,
     pub items: Items,
+    /// The names of the items that have been set or removed since the last capture.
+    pub unsaved_items: BTreeSet<Box<str>>,
     pub journal: Journal,
     /// The next record must be a base, whatever the length of the file.
     pub needs_base: bool,
@@ -57,11 +62,12 @@ impl Checkpoints {
     }
 
     /// Whether the blocks differ from the newest checkpoint, or that checkpoint left work undone. Ignores the
-    /// sequence numbers and items.
+    /// sequence numbers, and the items that only the store's owner knows yet.
     pub(crate) fn has_unsaved_changes(&self, blocks: &Blocks) -> bool {
         let is_first = self.journal.base == 0;
         is_first
             || self.needs_base
+            || !self.unsaved_items.is_empty()
             || self.has_garbage(blocks)
             || !blocks.ahead.is_idle()
             || blocks.list.total().has_unsaved
@@ -74,6 +80,34 @@ impl Checkpoints {
             return None;
         }
         blocks.list.summary(usize::from(!is_urgent)..blocks.list.len()).most_wasteful
+    }
+
+    /// Sets or removes an item.
+    fn set_item(&mut self, name: Box<str>, value: Option<Bytes>) {
+        let old = match value {
+            Some(value) => self.items.insert(name.clone(), value),
+            None => self.items.remove(&name),
+        };
+        self.journal.add_obsolete(old.map_or(0, |old| old.len()));
+        self.unsaved_items.insert(name);
+    }
+
+    /// Replaces all items. Those that keep their value are not written again.
+    pub(crate) fn replace_items(&mut self, items: Items) {
+        let removed = Vec::from_iter(self.items.keys().filter(|name| !items.contains_key(*name)).cloned());
+        removed.into_iter().for_each(|name| self.set_item(name, None));
+        for (name, value) in items {
+            if self.items.get(&name) != Some(&value) {
+                self.set_item(name, Some(value));
+            }
+        }
+    }
+
+    /// The items of the next record: all for a base, and the changes for a delta.
+    fn take_items(&mut self, is_base: bool) -> Vec<(Box<str>, Option<Bytes>)> {
+        let unsaved = std::mem::take(&mut self.unsaved_items);
+        let names = if is_base { Vec::from_iter(self.items.keys()) } else { Vec::from_iter(&unsaved) };
+        names.into_iter().map(|name| (name.clone(), self.items.get(name).cloned())).collect()
     }
 
     fn is_in_use(&self, garbage: &Garbage, ahead: &WriteAhead) -> bool {

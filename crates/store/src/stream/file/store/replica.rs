@@ -37,8 +37,7 @@ impl ReplicaStore for FileStore {
     }
 
     fn replace_items(&mut self, items: Items) {
-        self.checkpoints.items = items;
-        self.checkpoints.needs_base = true;
+        self.checkpoints.replace_items(items);
     }
 
     fn set_replicated(&mut self, is_replicated: bool) {

@@ -119,13 +119,36 @@ fn a_base_reads_nothing_for_the_deletions_in_blocks_with_gaps() {
     let expected = store.deleted(0, usize::MAX);
     // The second store has its deletions from the first one's base.
     for _ in 0..2 {
-        store.replace_items(Items::new());
+        store.checkpoints.needs_base = true;
         let before = disk.bytes_read();
         checkpoint(&mut store);
         assert_eq!(disk.bytes_read(), before);
         store = open(&disk);
         assert_eq!(store.deleted(0, usize::MAX), expected);
     }
+}
+
+#[test]
+fn replacing_the_items_writes_only_those_that_differ() {
+    const LARGE: usize = 100_000;
+    let items = |list: &[(&str, usize)]| {
+        Items::from_iter(list.iter().map(|(name, length)| (Box::from(*name), vec![7; *length].into())))
+    };
+    let disk = FaultDisk::new(1);
+    let mut store = open(&disk);
+    store.replace_items(items(&[("same", LARGE), ("changed", 1), ("removed", 1), ("returns", 1)]));
+    checkpoint(&mut store);
+    let before = store.checkpoints.journal;
+    store.replace_items(items(&[("same", LARGE), ("changed", 2), ("new", 1), ("overwritten", 1)]));
+    assert!(store.wants_checkpoint());
+    let changes = items(&[("overwritten", 3), ("returns", 1)]).into_iter();
+    let job = store.begin_checkpoint(2, changes.map(|(name, value)| (name, Some(value))).collect()).unwrap();
+    store.finish_checkpoint(job()).unwrap();
+    let after = store.checkpoints.journal;
+    assert!(after.base == before.base && after.len - before.len < 1000, "{before:?} to {after:?}");
+    assert!(!store.wants_checkpoint());
+    let expected = [("same", LARGE), ("changed", 2), ("new", 1), ("overwritten", 3), ("returns", 1)];
+    assert!(open(&disk).checkpoints.items == items(&expected));
 }
 
 #[test]
