@@ -17,6 +17,27 @@ use crate::time::{DAY, SECOND};
 pub(super) const FOLLOWER: usize = 2;
 
 impl Setup {
+    pub(super) fn start_follower(&mut self) {
+        self.bed.start(FOLLOWER);
+        self.bed.run_for(10 * SECOND);
+    }
+
+    /// Waits until no replica has runs to write or merge. Each checkpoint does a part of that work.
+    pub(super) fn await_runs(&mut self) {
+        let (sender, results) = std::sync::mpsc::channel();
+        let is_done = self.bed.run_until(600 * SECOND, |bed| {
+            for engine in bed.cluster.servers.iter().filter_map(|server| server.engine()) {
+                let sender = sender.clone();
+                engine.inspect(move |shard| {
+                    let _ = sender.send(shard.streams().iter().any(|(_, own)| own.store().is_indexing()));
+                });
+            }
+            bed.run_for(5 * SECOND);
+            !Vec::from_iter(results.try_iter()).contains(&true)
+        });
+        assert!(is_done, "the runs are not finished");
+    }
+
     /// Lets a follower miss a few messages.
     pub(super) fn cut_off_follower(&mut self) {
         self.bed.move_leader("S", 0);

@@ -32,17 +32,6 @@ const SLACK_OF_MEAN: Work = Work { bytes_read: 16 << 10, bytes_written: 4 << 10,
 const MEMORY_SLACK: u64 = 512 << 10;
 const MEMORY_SLACK_OF_LOADS: u64 = 256 << 10;
 
-/// The rows that exceed their bounds in these cases, because of a fault of the product. Such a row fails once it is
-/// within them, so that it leaves this list.
-const OPEN_FAULTS: &[(&str, &[&str])] = &[
-    ("a start after a kill", &["Messages+Subjects"]),
-    ("a start that replays puts", &["Messages+Subjects"]),
-    ("a start with open blocks", &["Messages+Streams"]),
-    ("the memory of a follower", &["Messages+Subjects"]),
-    ("a follower catches up from a snapshot", &["Subjects+Watchers"]),
-    ("a scrape of a new leader, for each reader", &["Messages+Subjects/memory"]),
-];
-
 #[derive(Debug, Clone, Copy, Default)]
 struct Work {
     bytes_read: u64,
@@ -69,7 +58,6 @@ pub struct Comparison {
     costs: [Checked<Cost>; 2],
     exception: Option<Exception>,
     memory_slack: u64,
-    is_open_fault: bool,
 }
 
 impl Case {
@@ -101,9 +89,6 @@ impl Case {
             costs: setups.each_mut().map(|setup| measure(setup, row)),
             exception: row.exception(self),
             memory_slack,
-            is_open_fault: OPEN_FAULTS
-                .iter()
-                .any(|(name, cases)| *name == row.name && cases.contains(&&*self.to_string())),
         };
         rows.iter().filter(|row| row.concerns(self)).map(compare).collect()
     }
@@ -153,13 +138,8 @@ impl Cost {
 }
 
 impl Comparison {
-    /// Whether the operation has succeeded in short turns, and is within its bounds unless it is an open fault.
+    /// Whether the operation has succeeded in short turns, and its work and memory have grown no more than they may.
     pub fn passes(&self) -> bool {
-        self.costs.iter().all(Result::is_ok) && self.is_within_bounds() != self.is_open_fault
-    }
-
-    /// Whether its work and memory have grown no more than they may.
-    fn is_within_bounds(&self) -> bool {
         let [Ok(small), Ok(large)] = &self.costs else { return false };
         let slack = if large.is_mean { SLACK_OF_MEAN } else { SLACK };
         let fits = |part: fn(&Work) -> u64, is_excepted| {
@@ -178,11 +158,7 @@ impl Comparison {
 
 impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verdict = match (self.passes(), self.is_open_fault) {
-            (false, _) => "FAILED",
-            (true, true) => "fault ",
-            (true, false) => "ok    ",
-        };
+        let verdict = if self.passes() { "ok    " } else { "FAILED" };
         write!(f, "{verdict} {}: ", self.name)?;
         match &self.costs {
             [Err(violation), _] | [_, Err(violation)] => write!(f, "{violation}"),

@@ -299,6 +299,10 @@ pub(super) const ROWS: &[Row] = &[
         s.operations = s.size(Readers, READERS, 1);
     })
     .grows(&[Messages, Subjects, Consumers, Watchers], "it counts every backlog"),
+    row("the memory of a new follower", |s| s.bed.kill(FOLLOWER)).before(|s| {
+        s.start_follower();
+        s.await_runs();
+    }),
     row("a follower catches up from the log", Setup::catch_up).after(Setup::cut_off_follower).long(),
     row("a follower catches up from a snapshot", Setup::catch_up)
         .after(|s| {
@@ -307,14 +311,9 @@ pub(super) const ROWS: &[Row] = &[
         })
         .long()
         .on_files()
-        .writes(
-            &[Consumers, Readers, Watchers, PendingAcks, Schedules],
-            "it receives every consumer and schedule",
-        ),
-    row("the memory of a follower", |s| s.bed.kill(FOLLOWER)).before(|s| {
-        s.bed.start(FOLLOWER);
-        s.bed.run_for(10 * SECOND);
-    }),
+        .grows(&[Consumers, Readers, Watchers, PendingAcks], "it receives every consumer")
+        .writes(&[Schedules], "it receives and saves every schedule"),
+    row("the memory of a follower", |s| s.bed.kill(FOLLOWER)).before(Setup::start_follower),
     row("BACKUP.CREATE after a publish", |s| {
         s.publish("S.new", &[]);
         s.back_up();
