@@ -97,8 +97,10 @@ impl Checkpoints {
         let removed = Vec::from_iter(self.items.keys().filter(|name| !items.contains_key(*name)).cloned());
         removed.into_iter().for_each(|name| self.set_item(name, None));
         for (name, value) in items {
-            if self.items.get(&name) != Some(&value) {
-                self.set_item(name, Some(value));
+            match self.items.get_mut(&name) {
+                // The stream's state shares the new allocation, so the old one would be a second copy.
+                Some(old) if *old == value => *old = value,
+                _ => self.set_item(name, Some(value)),
             }
         }
     }

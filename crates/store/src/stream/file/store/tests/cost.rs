@@ -139,7 +139,9 @@ fn replacing_the_items_writes_only_those_that_differ() {
     store.replace_items(items(&[("same", LARGE), ("changed", 1), ("removed", 1), ("returns", 1)]));
     checkpoint(&mut store);
     let before = store.checkpoints.journal;
-    store.replace_items(items(&[("same", LARGE), ("changed", 2), ("new", 1), ("overwritten", 1)]));
+    let replacement = items(&[("same", LARGE), ("changed", 2), ("new", 1), ("overwritten", 1)]);
+    store.replace_items(replacement.clone());
+    assert_eq!(store.checkpoints.items["same"].as_ptr(), replacement["same"].as_ptr(), "a second copy");
     assert!(store.wants_checkpoint());
     let changes = items(&[("overwritten", 3), ("returns", 1)]).into_iter();
     let job = store.begin_checkpoint(2, changes.map(|(name, value)| (name, Some(value))).collect()).unwrap();
