@@ -274,6 +274,17 @@ fn a_client_that_removes_the_owner_mark_keeps_its_settings_unless_drift_is_corre
 }
 
 #[test]
+fn a_stream_that_a_client_has_recreated_with_other_immutable_settings_gets_no_owner_mark() {
+    let recreated = shown(&desired_stream(json!({ "retention": "workqueue" })), None, 5);
+    let reporting =
+        Rules { drift: DriftPolicy::Report, strategy: UpdateStrategy::Recreate, applied: true, ..rules() };
+    for (spec_changed, step) in [(false, Step::Leave), (true, Step::Refuse(Reason::ImmutableChange))] {
+        let rules = Rules { spec_changed, ..reporting.clone() };
+        assert_eq!(stream(&desired_stream(json!({})), Some(&recreated), &rules).step, step);
+    }
+}
+
+#[test]
 fn drift_is_treated_as_the_policy_says() {
     let drifted = |rules: Rules| {
         let present = shown(&desired_stream(json!({ "maxMsgs": 7 })), Some(&mark()), 5);
