@@ -9,7 +9,7 @@ use super::index::ObjectKey;
 use super::owner::Owner;
 use super::tombstones;
 use crate::context::Context;
-use crate::kubernetes::renames;
+use crate::kubernetes::renames::PruneOrder;
 
 /// What has become of an owner.
 pub(super) enum Holder {
@@ -29,7 +29,7 @@ pub(super) struct Present {
     pub(super) is_deleted: bool,
     /// Whether messages survive its deletion.
     pub(super) keeps_data: bool,
-    pub(super) prune_wave: i64,
+    pub(super) prune_order: PruneOrder,
 }
 
 /// The uid must match, so a forged mark reveals nothing about other namespaces.
@@ -69,7 +69,7 @@ async fn find_as<K: Asset>(context: &Context, owner: Owner<'_>) -> kube::Result<
             target: object.and_then(K::target),
             is_deleted,
             keeps_data,
-            prune_wave: renames::prune_wave(&live),
+            prune_order: PruneOrder::of(&live),
         }));
     }
     Ok(Holder::Gone)

@@ -14,13 +14,13 @@ use super::reconciler::Reconciler;
 use super::tombstones::{self, Displacement};
 use crate::connection::jetstream::Js;
 use crate::connection::problem::Problem;
-use crate::kubernetes::renames;
+use crate::kubernetes::renames::PruneOrder;
 
 /// The time between the deletions of one `kubectl delete`, for which a consumer of a retained stream waits.
 const COMMAND_GAP: Duration = Duration::from_secs(2);
 /// The same between two waves of Argo CD, which waits for whole rollouts and for pods to stop. It is bounded, because an interest
-/// stream keeps every message for a consumer that was removed on purpose.
-const WAVE_GAP: Duration = Duration::from_hours(1);
+/// stream keeps every message for a consumer that was removed on purpose. The alert `MyelinResourceNotReady` waits longer.
+const WAVE_GAP: Duration = Duration::from_mins(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
@@ -67,14 +67,16 @@ pub(super) async fn judge<K: Asset>(
     };
     let is_replaced = status.stream_owner().is_some_and(|known| known != owner.uid);
     if holder.keeps_data {
-        let is_beside = holder.key.namespace == reconciler.key.namespace;
-        let has_gone =
-            holder.is_deleted || is_replaced || is_beside && reconciler.is_namespace_ending().await?;
-        // Only a tombstone can wait that long, because the tool waits for the resource itself.
-        let is_pruned_first = tombstones::origin(reconciler.object).is_some()
-            && renames::prune_wave(reconciler.object) > holder.prune_wave;
-        let gap = if is_pruned_first { WAVE_GAP } else { COMMAND_GAP };
-        return Ok(if has_gone { Verdict::Stays } else { Verdict::MayStay(gap) });
+        let is_ending = reconciler.is_namespace_ending().await?;
+        if holder.is_deleted || is_replaced || is_ending && holder.key.namespace == reconciler.key.namespace {
+            return Ok(Verdict::Stays);
+        }
+        // A tool waits for the resource itself, and a namespace for a tombstone too.
+        let can_wait = tombstones::origin(reconciler.object).is_some() && !is_ending;
+        // A work queue keeps its jobs without the consumer, which would block another for the same subjects.
+        let should_wait = stream.config.retention != Retention::WorkQueue
+            && PruneOrder::of(reconciler.object).may_precede(holder.prune_order);
+        return Ok(Verdict::MayStay(if can_wait && should_wait { WAVE_GAP } else { COMMAND_GAP }));
     }
     if holder.uid != owner.uid {
         let text = format!("waiting until stream `{}` is deleted or adopted", target.stream);

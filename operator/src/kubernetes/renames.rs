@@ -28,7 +28,7 @@ const TOOL_KEYS: [&str; 10] = [
 ];
 const SYNC_WAVE: &str = "argocd.argoproj.io/sync-wave";
 const SYNC_OPTIONS: &str = "argocd.argoproj.io/sync-options";
-/// The annotations that [`prune_wave`] reads.
+/// The annotations that [`PruneOrder`] reads.
 pub const WAVE_KEYS: [&str; 2] = [SYNC_WAVE, SYNC_OPTIONS];
 /// The reasons that applying or deleting another resource can clear. A server refuses a stream, for example, while
 /// another has its subjects or its share of a limit.
@@ -72,14 +72,27 @@ pub fn after_deletion(object: &impl ResourceExt, length: Duration) -> Option<Tim
     end(object.meta().deletion_timestamp.as_ref()?.0, length)
 }
 
-/// Argo CD prunes from the highest wave to the lowest, and finishes each before it begins the next.
-#[must_use]
-pub fn prune_wave(object: &impl ResourceExt) -> i64 {
-    let get = |key| object.annotations().get(key).map_or("", String::as_str);
-    if get(SYNC_OPTIONS).split(',').any(|option| option.trim() == "PruneLast=true") {
-        return i64::MIN;
+/// What decides when Argo CD prunes a resource.
+#[derive(Clone, Copy, Debug)]
+pub struct PruneOrder {
+    wave: i64,
+    is_last: bool,
+}
+
+impl PruneOrder {
+    /// Reads the resource's annotations.
+    #[must_use]
+    pub fn of(object: &impl ResourceExt) -> Self {
+        let get = |key| object.annotations().get(key).map_or("", String::as_str);
+        let is_last = get(SYNC_OPTIONS).split(',').any(|option| option.trim() == "PruneLast=true");
+        Self { wave: get(SYNC_WAVE).parse().unwrap_or(0), is_last }
     }
-    get(SYNC_WAVE).parse().unwrap_or(0)
+
+    /// Argo CD prunes from the highest wave to the lowest. A sync follows `PruneLast`, but the deletion of an Application does not.
+    #[must_use]
+    pub const fn may_precede(self, other: Self) -> bool {
+        self.wave > other.wave || other.is_last && !self.is_last
+    }
 }
 
 /// Turns `Stalled` false while the rest of a deployment may still clear its cause. Returns when that ends.
@@ -157,12 +170,22 @@ mod tests {
     }
 
     #[test]
-    fn the_prune_wave_follows_the_annotations_of_argo_cd() {
-        let wave = |annotations| prune_wave(&object(json!({ "annotations": annotations }), false));
-        assert_eq!(wave(json!({})), 0);
-        assert_eq!(wave(json!({ SYNC_WAVE: "first" })), 0);
-        assert_eq!(wave(json!({ SYNC_WAVE: "-2", SYNC_OPTIONS: "PruneLast=false" })), -2);
-        assert_eq!(wave(json!({ SYNC_WAVE: "3", SYNC_OPTIONS: "Replace=true, PruneLast=true" })), i64::MIN);
+    fn the_prune_order_follows_the_annotations_of_argo_cd() {
+        let order = |(wave, options)| {
+            let annotations = json!({ SYNC_WAVE: wave, SYNC_OPTIONS: options });
+            PruneOrder::of(&object(json!({ "annotations": annotations }), false))
+        };
+        let last = "Replace=true, PruneLast=true";
+        for (first, second, may_precede) in [
+            (("first", ""), ("0", ""), false),
+            (("", ""), ("-2", ""), true),
+            (("-2", ""), ("", "PruneLast=false"), false),
+            (("", ""), ("3", last), true),
+            (("1", last), ("", ""), true),
+            (("", last), ("", last), false),
+        ] {
+            assert_eq!(order(first).may_precede(order(second)), may_precede, "{first:?}, {second:?}");
+        }
     }
 
     #[test]

@@ -6,8 +6,8 @@ use ::crd::annotation::DELETION_OVERRIDE;
 use ::crd::jetstream::metadata::OWNER;
 use ::crd::jetstream::{Account, Consumer, Stream};
 use futures::future::join_all;
-use k8s_openapi::api::core::v1::Secret;
-use kube::api::{Patch, PatchParams};
+use k8s_openapi::api::core::v1::{Namespace, Secret};
+use kube::api::{Api, DeleteParams, Patch, PatchParams};
 use operator::context::Context;
 use operator::kubernetes::writer::Failpoint;
 use operator::metrics::Metrics;
@@ -16,10 +16,11 @@ use serde_json::{Value, json};
 
 use super::pruning::{LONG, SHORT, assert_never_stalled, messages, prune, start_operator, sync, world};
 use super::{
-    apply, consumer, delete, merged, message, stream, until_account, until_gone, until_ready, until_says,
+    account, apply, consumer, delete, merged, message, stream, until_account, until_gone, until_ready,
+    until_says,
 };
 use crate::lifecycle::event_reasons;
-use crate::support::broker::Person;
+use crate::support::broker::{Broker, Person};
 use crate::support::world::{World, settings};
 use crate::support::{apiserver, policy, until};
 
@@ -180,7 +181,8 @@ async fn a_consumer_of_a_later_sync_wave_waits_beyond_the_window_for_its_retaine
     let (world, broker) = world(SHORT).await;
     let person = broker.person("a");
     let pruned = async |name: &str, policy: &str, wave: &str| {
-        let fields = [json!({ "retention": "interest", "deletionPolicy": policy }), json!({})];
+        let retention = if name == "workqueue" { name } else { "interest" };
+        let fields = [json!({ "retention": retention, "deletionPolicy": policy }), json!({})];
         let application = Application::new(&world, &person, name, fields).await;
         annotate_consumer(&world, &format!("{name}-a"), json!({ "argocd.argoproj.io/sync-wave": wave }))
             .await;
@@ -189,10 +191,12 @@ async fn a_consumer_of_a_later_sync_wave_waits_beyond_the_window_for_its_retaine
     };
     let (followed, alone) = (pruned("followed", "Retain", "1").await, pruned("alone", "Retain", "1").await);
     // These are pruned later, so the first two have outlasted the window when they are gone.
-    for (name, policy, wave) in [("same-wave", "Retain", "0"), ("not-retained", "Delete", "1")] {
+    for (name, policy, wave, left) in
+        [("same-wave", "Retain", "0", 0), ("not-retained", "Delete", "1", 0), ("workqueue", "Retain", "1", 2)]
+    {
         let application = pruned(name, policy, wave).await;
         until_gone::<Consumer>(&world, &format!("{name}-a.deleted")).await;
-        assert_eq!(application.state().await, (Some(0), None), "{name}");
+        assert_eq!(application.state().await, (Some(left), None), "{name}");
     }
     for step in [PruneStream("a"), ApplyStream("a"), ApplyConsumer("a")] {
         followed.take(step).await;
@@ -203,6 +207,29 @@ async fn a_consumer_of_a_later_sync_wave_waits_beyond_the_window_for_its_retaine
     annotate_consumer(&world, "alone-a.deleted", json!({ DELETION_OVERRIDE: "alone-a.deleted" })).await;
     until_gone::<Consumer>(&world, "alone-a.deleted").await;
     assert_eq!(alone.state().await, (Some(0), None));
+}
+
+#[tokio::test]
+async fn a_consumer_does_not_hold_up_its_namespace_for_the_sync_wave_of_a_stream_elsewhere() {
+    let (mut platform, team, broker) = (World::empty().await, World::empty().await, Broker::start().await);
+    let both = settings(&format!("{},{}", platform.namespace, team.namespace));
+    let (client, settings) = (apiserver::operator().await, Settings { rename_window: SHORT, ..both });
+    platform.run_operator(Arc::new(Context::new(client, settings, Metrics::new().unwrap(), None)));
+    join_all([&platform, &team].map(|world| account(world, "main", &broker))).await;
+    sync::<Stream>(&platform, "s", &stream("s", json!({ "deletionPolicy": "Retain" }))).await;
+    until_ready::<Stream>(&platform, "s").await;
+    sync::<Consumer>(&team, "c", &consumer("s", "c", json!({}))).await;
+    until_ready::<Consumer>(&team, "c").await;
+    annotate_consumer(&team, "c", json!({ "argocd.argoproj.io/sync-wave": "1" })).await;
+    delete::<Consumer>(&team, "c").await;
+    until_says::<Consumer>(&team, "c.deleted", DELETING).await;
+
+    Api::<Namespace>::all(team.client.clone())
+        .delete(&team.namespace, &DeleteParams::default())
+        .await
+        .unwrap();
+    until_gone::<Consumer>(&team, "c.deleted").await;
+    assert!(broker.person("a").js().consumer("s", "c").await.unwrap().is_none());
 }
 
 #[tokio::test]
