@@ -390,7 +390,7 @@ fn existing<C: Config>(
     let adopts = unmarked && (!rules.applied || rules.spec_changed || changes.is_empty());
     if rules.drift != DriftPolicy::Correct && (rules.prevent_update || !adopts && !rules.spec_changed) {
         let next = marked(present, rules);
-        // A mark allows recreation, so only what could be adopted gets one.
+        // The owner mark lets `Recreate` delete the data, so restore it only if the spec can be applied as an update.
         let is_adoptable = || validate(&marked(&wanted, rules)).is_ok();
         if unmarked && !rules.prevent_update && is_adoptable() && validate(&next).is_ok() {
             let step = Step::Update(Box::new(next));

@@ -19,7 +19,7 @@ use crate::kubernetes::renames::PruneOrder;
 /// The time between the deletions of one `kubectl delete`, for which a consumer of a retained stream waits.
 const COMMAND_GAP: Duration = Duration::from_secs(2);
 /// The same between two waves of Argo CD, which waits for whole rollouts and for pods to stop. It is bounded, because an interest
-/// stream keeps every message for a consumer that was removed on purpose. The alert `MyelinResourceNotReady` waits longer.
+/// stream keeps every message for a consumer that was removed on purpose. It must end before `MyelinResourceNotReady` fires.
 const WAVE_GAP: Duration = Duration::from_mins(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,13 +67,16 @@ pub(super) async fn judge<K: Asset>(
     };
     let is_replaced = status.stream_owner().is_some_and(|known| known != owner.uid);
     if holder.keeps_data {
-        let is_ending = reconciler.is_namespace_ending().await?;
-        if holder.is_deleted || is_replaced || is_ending && holder.key.namespace == reconciler.key.namespace {
+        if holder.is_deleted || is_replaced {
             return Ok(Verdict::Stays);
         }
-        // A tool waits for the resource itself, and a namespace for a tombstone too.
+        let is_ending = reconciler.is_namespace_ending().await?;
+        if is_ending && holder.key.namespace == reconciler.key.namespace {
+            return Ok(Verdict::Stays);
+        }
+        // A long wait on the resource itself would block the tool. On a tombstone, it blocks only a terminating namespace.
         let can_wait = tombstones::origin(reconciler.object).is_some() && !is_ending;
-        // A work queue keeps its jobs without the consumer, which would block another for the same subjects.
+        // A work queue keeps its jobs anyway, and the old consumer would block a new one with the same filter.
         let should_wait = stream.config.retention != Retention::WorkQueue
             && PruneOrder::of(reconciler.object).may_precede(holder.prune_order);
         return Ok(Verdict::MayStay(if can_wait && should_wait { WAVE_GAP } else { COMMAND_GAP }));
