@@ -288,8 +288,7 @@ async fn a_namespace_that_is_deleted_goes_in_whatever_order() {
     apply::<KeyValue>(&world, "kv", json!({ "bucket": "kv", "account": "main" })).await.unwrap();
     until_ready::<Consumer>(&world, "c").await;
     until_ready::<KeyValue>(&world, "kv").await;
-    let namespaces: Api<Namespace> = Api::all(world.client.clone());
-    namespaces.delete(&world.namespace, &DeleteParams::default()).await.unwrap();
+    world.delete_namespace().await;
     until_namespace_is_gone(&world).await;
     // The connection that was left over served the end, though its Secret may have gone first.
     assert_eq!(broker.person("a").js().account().await.unwrap().streams, 0);
@@ -357,8 +356,7 @@ async fn delete_clusters_with_streams(orders: &[Vec<usize>]) {
         until_says::<KeyValue>(&world, name, ("Stalled", "True", "ClusterMissing")).await;
     }
     // The last one, and what is left of the others, go with the namespace; the operator dies meanwhile.
-    let namespaces: Api<Namespace> = Api::all(world.client.clone());
-    namespaces.delete(&world.namespace, &parameters).await.unwrap();
+    world.delete_namespace().await;
     world.kill_operator();
     world.start_operator().await;
     until_namespace_is_gone(&world).await;
@@ -370,8 +368,7 @@ async fn a_namespace_whose_operator_comes_late_goes_too() {
     apply::<Stream>(&world, "s", stream("s", json!({}))).await.unwrap();
     until_ready::<Stream>(&world, "s").await;
     world.kill_operator();
-    let namespaces: Api<Namespace> = Api::all(world.client.clone());
-    namespaces.delete(&world.namespace, &DeleteParams::default()).await.unwrap();
+    world.delete_namespace().await;
     until("the Secret to be gone", async || {
         world.api::<Secret>().get_opt("login").await.unwrap().is_none().then_some(())
     })

@@ -6,8 +6,8 @@ use ::crd::annotation::DELETION_OVERRIDE;
 use ::crd::jetstream::metadata::OWNER;
 use ::crd::jetstream::{Account, Consumer, Stream};
 use futures::future::join_all;
-use k8s_openapi::api::core::v1::{Namespace, Secret};
-use kube::api::{Api, DeleteParams, Patch, PatchParams};
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::{Patch, PatchParams};
 use operator::context::Context;
 use operator::kubernetes::writer::Failpoint;
 use operator::metrics::Metrics;
@@ -224,10 +224,7 @@ async fn a_consumer_does_not_hold_up_its_namespace_for_the_sync_wave_of_a_stream
     delete::<Consumer>(&team, "c").await;
     until_says::<Consumer>(&team, "c.deleted", DELETING).await;
 
-    Api::<Namespace>::all(team.client.clone())
-        .delete(&team.namespace, &DeleteParams::default())
-        .await
-        .unwrap();
+    team.delete_namespace().await;
     until_gone::<Consumer>(&team, "c.deleted").await;
     assert!(broker.person("a").js().consumer("s", "c").await.unwrap().is_none());
 }

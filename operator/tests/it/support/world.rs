@@ -8,7 +8,7 @@ use std::time::Duration;
 use ::crd::{NatsCluster, conditions};
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::{Namespace, Pod, Secret};
-use kube::api::{ListParams, ObjectMeta, Patch, PatchParams, PostParams};
+use kube::api::{DeleteParams, ListParams, ObjectMeta, Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt};
 use operator::cluster::controller;
 use operator::context::Context;
@@ -118,6 +118,12 @@ impl World {
         let mut world = Self::with_node().await;
         world.start_operator().await;
         world
+    }
+
+    /// Begins the deletion of the namespace.
+    pub(crate) async fn delete_namespace(&self) {
+        let namespaces: Api<Namespace> = Api::all(self.client.clone());
+        namespaces.delete(&self.namespace, &DeleteParams::default()).await.unwrap();
     }
 
     pub(crate) async fn start_operator(&mut self) {
