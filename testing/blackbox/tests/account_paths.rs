@@ -280,7 +280,8 @@ impl<'a> Sender<'a> {
     async fn through_restore(&mut self) {
         let mut other = JetStream::user(self.server, "B", "p").await;
         Self::fill_for_backup(&mut other, self.user, (self.count, self.payload.len())).await;
-        let copy = snapshot::take(&mut other, self.user, json!({})).await;
+        // The default window exceeds the budget, so the server would close this client if it read late.
+        let copy = snapshot::take(&mut other, self.user, json!({"window_size": BUDGET / 3})).await;
         // The archive decides the size, whatever the request claims.
         let request = json!({"config": copy.config, "state": {}});
         let Some(offer) = self.ask(&format!("STREAM.RESTORE.{}", self.user), &request).await else { return };
