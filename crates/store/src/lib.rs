@@ -8,6 +8,7 @@
 //! its blocks are synced, and their contents at that point. Opening a stream restores its last checkpoint,
 //! and the WAL is replayed on top.
 
+mod buffer;
 pub mod crypt;
 pub mod disk;
 pub mod record;

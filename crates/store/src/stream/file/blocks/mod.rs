@@ -29,6 +29,7 @@ use self::block::{Block, Coverage, IndexLocation, is_lookup_cheaper};
 use self::changed_subjects::ChangedSubjects;
 use self::list::BlockList;
 use self::write_ahead::WriteAhead;
+use crate::buffer::zeroed;
 use crate::disk::{self, File, Open};
 use crate::stream::file::files::cache::{Cached, Key, Part};
 use crate::stream::file::files::cold::ColdRead;
@@ -177,7 +178,7 @@ impl Blocks {
         (at, length): (u64, usize),
         load_min: u32,
     ) -> Result<Vec<u8>, Error> {
-        let (mut bytes, end) = (vec![0; length], at + (length as u64).max(load_min.into()));
+        let (mut bytes, end) = (zeroed(length), at + (length as u64).max(load_min.into()));
         self.meter.add_read(length);
         let count = if let Some(count) = file.read_cached(&mut bytes, at)? {
             count

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Weak};
 
+use crate::buffer::zeroed;
 use crate::disk::{Disk, File, Open};
 
 /// A commit that arrives during a long read waits behind at most one piece of it.
@@ -49,7 +50,7 @@ impl ColdRead {
             && let Ok(file) = file.upgrade().map_or_else(|| disk.open(path, Open::Read), Ok)
         {
             let _ = range.clone().step_by(PIECE_BYTES).try_for_each(|at| {
-                file.read_at(&mut vec![0; PIECE_BYTES.min((range.end - at) as usize)], at).map(drop)
+                file.read_at(&mut zeroed(PIECE_BYTES.min((range.end - at) as usize)), at).map(drop)
             });
         }
         self.is_done.store(true, SeqCst);

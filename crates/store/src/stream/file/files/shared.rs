@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::block_file::BlockFile;
 use super::cache::{Cache, Key, Part};
 use super::options::{BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, FileOptions};
+use crate::buffer::zeroed;
 use crate::crypt::{Envelope, FileKey, OVERHEAD_BYTES};
 use crate::disk::{self, Disk, File, Open};
 use crate::record::Identity;
@@ -308,7 +309,7 @@ fn dir_exists(disk: &dyn Disk, path: &Path) -> disk::Result<bool> {
 
 /// Up to `length` bytes from an offset on, fewer at the end of the file.
 pub(crate) fn read(file: &dyn File, offset: u64, length: usize) -> disk::Result<Vec<u8>> {
-    let mut bytes = vec![0; length];
+    let mut bytes = zeroed(length);
     let count = file.read_at(&mut bytes, offset)?;
     bytes.truncate(count);
     Ok(bytes)

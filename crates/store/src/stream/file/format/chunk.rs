@@ -15,6 +15,7 @@ use bytes::Bytes;
 
 use super::layout::ChunkRef;
 use super::record::{u32_at, u64_at};
+use crate::buffer::zeroed;
 use crate::crypt::{self, FileKey, OVERHEAD_BYTES};
 use crate::record::{Identity, checksum};
 
@@ -183,7 +184,7 @@ fn put_header(header: &Header, out: &mut [u8]) {
 
 /// Returns space for a header followed by the compressed bytes, or `None` if compression saves nothing.
 fn compress(raw: &[u8]) -> Option<Vec<u8>> {
-    let mut out = vec![0; HEADER + snap::raw::max_compress_len(raw.len())];
+    let mut out = zeroed(HEADER + snap::raw::max_compress_len(raw.len()));
     let length = snap::raw::Encoder::new().compress(raw, &mut out[HEADER..]).ok()?;
     out.truncate(HEADER + length);
     (length < raw.len()).then_some(out)
@@ -193,8 +194,9 @@ fn decompress(stored: &[u8], expected: usize) -> Result<Bytes, &'static str> {
     if snap::raw::decompress_len(stored) != Ok(expected) {
         return Err("compressed chunk is damaged");
     }
-    let raw = snap::raw::Decoder::new().decompress_vec(stored);
-    raw.map(Bytes::from).map_err(|_| "compressed chunk is damaged")
+    let mut raw = zeroed(expected);
+    snap::raw::Decoder::new().decompress(stored, &mut raw).map_err(|_| "compressed chunk is damaged")?;
+    Ok(raw.into())
 }
 
 #[cfg(test)]
