@@ -157,7 +157,7 @@ impl Storage {
         let damage = recovered.damage.clone();
         let mut stream = Stream::new(self.identity(asset), Arc::clone(&asset.config), store, recovered)?;
         // This reads the first message, which a shard would otherwise do for many streams in one turn.
-        stream.state();
+        stream.store().first_timestamp();
         stream.set_replicated(hints.is_replicated);
         Ok((stream, damage))
     }

@@ -133,8 +133,6 @@ pub struct State {
     pub bytes: u64,
     /// Sequence of the oldest message; one past the last sequence if there is none.
     pub first_sequence: u64,
-    /// Time of the oldest message, if there is one.
-    pub first_timestamp: Option<Timestamp>,
     /// Highest sequence ever appended or skipped.
     pub last_sequence: u64,
     /// Time of the newest append or skip, if there was one. Removals do not change it.
@@ -373,6 +371,9 @@ pub struct CheckpointDone {
 pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// Counters.
     fn state(&self) -> State;
+
+    /// Time of the oldest message, if there is one. Unlike [`Self::state`], it may read that message.
+    fn first_timestamp(&self) -> Option<Timestamp>;
 
     /// The memory and disk space of the store's indexes. Cheap to call.
     fn overhead(&self) -> Overhead;

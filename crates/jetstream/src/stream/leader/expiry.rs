@@ -102,7 +102,7 @@ impl Expirer {
 
 /// When the oldest message reaches `max_age`.
 fn aged_at(state: &ReplicatedState) -> Option<Timestamp> {
-    state.rules.max_age.and_then(|age| Some(state.store.state().first_timestamp?.saturating_add(age)))
+    state.rules.max_age.and_then(|age| Some(state.store.first_timestamp()?.saturating_add(age)))
 }
 
 /// Proposes the removal of expired messages, and markers for the subjects that this empties.

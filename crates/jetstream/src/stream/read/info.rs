@@ -38,7 +38,7 @@ pub(crate) fn stream_state(state: &ReplicatedState) -> StreamState {
         messages: stored.messages,
         bytes: stored.bytes,
         first_seq: if state.has_first_sequence() { stored.first_sequence } else { 0 },
-        first_ts: stored.first_timestamp.map_or(Time::ZERO, api_time),
+        first_ts: state.store.first_timestamp().map_or(Time::ZERO, api_time),
         last_seq: stored.last_sequence,
         last_ts: stored.last_timestamp.map_or(Time::ZERO, api_time),
         num_subjects: stored.subjects as i64,

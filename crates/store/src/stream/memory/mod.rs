@@ -121,12 +121,15 @@ impl StreamStore for MemoryStore {
             messages,
             bytes: self.bytes,
             first_sequence,
-            first_timestamp: first.map(|(_, slot)| slot.timestamp),
             last_sequence: self.last_sequence,
             last_timestamp: self.last_timestamp,
             subjects: self.subjects.index().len() as u64,
             deleted: if messages == 0 { 0 } else { self.last_sequence - first_sequence + 1 - messages },
         }
+    }
+
+    fn first_timestamp(&self) -> Option<Timestamp> {
+        self.pages.scan(0..=self.last_sequence).next().map(|(_, slot)| slot.timestamp)
     }
 
     fn overhead(&self) -> Overhead {

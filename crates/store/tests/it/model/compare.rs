@@ -10,7 +10,7 @@ use crate::model::workload::Subjects;
 /// Asks each question once with arguments drawn by chance.
 pub(crate) fn sample(store: &dyn StreamStore, model: &Model, subjects: &Subjects, numbers: &mut Numbers) {
     let state = model.state();
-    assert_eq!(store.state(), state);
+    assert_eq!((store.state(), store.first_timestamp()), (state, model.first_timestamp()));
     let filter = &subjects.filter(numbers);
     let end = state.last_sequence + 3;
     // Mostly where messages are, which may be far apart.

@@ -65,12 +65,15 @@ impl Model {
             messages,
             bytes: self.messages.values().map(|stored| self.size_of(&stored.message)).sum(),
             first_sequence,
-            first_timestamp: first.map(|message| message.timestamp),
             last_sequence: self.last_sequence,
             last_timestamp: self.last_timestamp,
             subjects: self.by_subject(&Filter::All, u64::MAX).len() as u64,
             deleted: if messages == 0 { 0 } else { self.last_sequence + 1 - first_sequence - messages },
         }
+    }
+
+    pub(crate) fn first_timestamp(&self) -> Option<Timestamp> {
+        self.messages.values().next().map(|stored| stored.message.timestamp)
     }
 
     pub(crate) fn append(&mut self, append: &Append<'_>) {

@@ -130,21 +130,18 @@ impl FileStore {
         result
     }
 
-    /// Sequence and time of the first message. The time is looked up once per first message.
-    fn first(&self) -> (u64, Option<Timestamp>) {
+    /// The sequence of the first message, which is looked up once.
+    fn first_sequence(&self) -> u64 {
+        let after_last = self.last_sequence.saturating_add(1);
         if self.messages == 0 {
-            return (self.last_sequence.saturating_add(1), None);
+            return after_last;
         }
-        if let Some((sequence, Some(timestamp))) = self.first.get() {
-            return (sequence, Some(timestamp));
+        if self.first.get().is_none() {
+            // A read error leaves the first message unknown.
+            let first = self.blocks.waiting(|| self.blocks.next_live(0)).ok().flatten();
+            self.first.set(first.map(|(_, layout, slot)| (layout.sequence(slot), None)));
         }
-        // A read error leaves the first message unknown.
-        let first = self.blocks.waiting(|| self.blocks.next_live(0)).ok().flatten();
-        let sequence = first.map(|(_, layout, slot)| layout.sequence(slot));
-        let sequence = sequence.unwrap_or_else(|| self.last_sequence.saturating_add(1));
-        let timestamp = self.blocks.waiting(|| self.time_of(sequence)).ok().flatten();
-        self.first.set(Some((sequence, timestamp)));
-        (sequence, timestamp)
+        self.first.get().map_or(after_last, |(sequence, _)| sequence)
     }
 
     fn time_of(&self, sequence: u64) -> Result<Option<Timestamp>, Error> {
@@ -161,19 +158,27 @@ impl Drop for FileStore {
 
 impl StreamStore for FileStore {
     fn state(&self) -> State {
-        let (first_sequence, first_timestamp) = self.first();
+        let first_sequence = self.first_sequence();
         let span = (self.last_sequence.saturating_add(1)).saturating_sub(first_sequence);
         State {
             messages: self.messages,
             bytes: self.bytes,
             first_sequence,
-            first_timestamp,
             last_sequence: self.last_sequence,
             last_timestamp: self.last_timestamp,
             subjects: self.subjects.len() as u64,
             // Saturates because a read error leaves the first sequence unknown.
             deleted: if self.messages == 0 { 0 } else { span.saturating_sub(self.messages) },
         }
+    }
+
+    fn first_timestamp(&self) -> Option<Timestamp> {
+        self.first_sequence();
+        let (sequence, known) = self.first.get().filter(|_| self.messages > 0)?;
+        let timestamp = known.or_else(|| self.blocks.waiting(|| self.time_of(sequence)).ok().flatten());
+        // A message that cannot be read may be lost, so the next call looks for the first one again.
+        self.first.set(timestamp.map(|_| (sequence, timestamp)));
+        timestamp
     }
 
     fn overhead(&self) -> Overhead {
@@ -376,7 +381,7 @@ impl StreamStore for FileStore {
         if self.messages == 0 {
             return Vec::new();
         }
-        self.blocks.waiting(|| self.query().gaps(from.max(self.first().0), max))
+        self.blocks.waiting(|| self.query().gaps(from.max(self.first_sequence()), max))
     }
 
     fn remove(&mut self, sequence: u64, erase: bool) -> Result<Option<Removed>, Error> {

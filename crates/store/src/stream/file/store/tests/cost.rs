@@ -162,9 +162,25 @@ fn a_start_reads_the_index_of_the_first_block_once() {
     checkpoint(&mut store);
     let store = open(&disk);
     work::take();
-    let state = store.state();
-    assert_eq!((state.first_sequence, state.first_timestamp), (2, Some(Timestamp(2))));
+    assert_eq!((store.state().first_sequence, store.first_timestamp()), (2, Some(Timestamp(2))));
     assert_eq!(work::take(), [0, 0]);
+}
+
+#[test]
+fn removing_the_oldest_messages_reads_none_of_them() {
+    let disk = FaultDisk::new(1);
+    let mut store = open(&disk);
+    (1..=200).for_each(|sequence| append(&mut store, sequence, "common"));
+    checkpoint(&mut store);
+    let before = disk.bytes_read();
+    for sequence in 1..=100 {
+        assert_eq!(store.state().first_sequence, sequence);
+        store.remove(sequence, false).unwrap();
+    }
+    // That leaves the indexes of their blocks.
+    let read = disk.bytes_read() - before;
+    assert!(read < 100 * 380 / 10, "{read} bytes");
+    assert_eq!(store.first_timestamp(), Some(Timestamp(101)));
 }
 
 #[test]
