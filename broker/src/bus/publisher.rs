@@ -404,6 +404,12 @@ impl Publisher {
         plan.plain.iter().map(|own| &own.sink).chain(plan.routes.iter().map(|own| &own.sink)).any(is_full)
     }
 
+    /// Precedes a flush after little work, whose writes to other servers can be shared with other tasks.
+    pub fn gather(&mut self) -> impl Future<Output = ()> {
+        self.bus.unflushed.drain_into(&mut self.dirty);
+        self.dirty.gather()
+    }
+
     /// Writes everything that was buffered and updates the shared counters. Needs a tokio runtime context.
     pub fn flush(&mut self) {
         self.bus.unflushed.drain_into(&mut self.dirty);

@@ -22,6 +22,8 @@ const STALL: Duration = Duration::from_millis(5);
 const STALL_BYTES: usize = 16 * 1024;
 /// Pauses per read, so that the client's PINGs and other messages still get through.
 const STALLS_MAX: usize = 40;
+/// The output of a larger read is worth writes of its own.
+const SMALL_READ_BYTES: usize = 4096;
 /// Time for which a read buffer keeps the size of a large message.
 const SHRINK_AFTER: Duration = Duration::from_secs(1);
 /// Reads are widened only if `max_pending` is at least this, because one read fills a subscriber's buffer unchecked.
@@ -63,6 +65,9 @@ pub(super) async fn serve(service: Arc<ClientService>, client: Arc<Client>, mut 
         }
         let bytes = buffer.filled().len();
         let (flow, incomplete) = work_within_limits(&mut session, &mut buffer, &mut reservation).await;
+        if bytes <= SMALL_READ_BYTES {
+            session.gather().await;
+        }
         let stall = session.end_read();
         if flow == Flow::Close || client.out.is_closing() {
             break session.end(CloseReason::ClientClosed);

@@ -167,6 +167,11 @@ impl Session {
         }
     }
 
+    /// Lets the output of a small read share its writes to other servers with that of other connections.
+    pub(super) fn gather(&mut self) -> impl Future<Output = ()> {
+        self.publisher.gather()
+    }
+
     /// Everything in the buffer was handled: flush, count. True if the publisher has to pause.
     pub(super) fn end_read(&mut self) -> bool {
         self.publisher.flush();

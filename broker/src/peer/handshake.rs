@@ -254,7 +254,7 @@ pub fn outbound(
             _ => WriteTimeout::Retry,
         },
     };
-    Outbound::new(write, limits, Lease::exempt(&bus.buffers.outbound)).stalling_from(stall_bytes)
+    Outbound::new(write, limits, Lease::exempt(&bus.buffers.outbound)).for_link(stall_bytes)
 }
 
 /// The backlogs at which a link slows down publishers and at which it closes. They are far apart, because closing

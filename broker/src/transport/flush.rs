@@ -23,6 +23,16 @@ impl DirtySet {
         }
     }
 
+    /// If all are links, and few, lets the tasks that are ready run first. The first flush then writes the output of all of them.
+    pub async fn gather(&self) {
+        if (1..RECEIVERS_PER_THREAD).contains(&self.0.len())
+            && self.0.iter().all(|outbound| outbound.is_link())
+        {
+            self.0.iter().for_each(|outbound| outbound.unmark());
+            tokio::task::yield_now().await;
+        }
+    }
+
     /// Flushes all.
     pub fn flush(&mut self) {
         if self.0.len() >= 2 * RECEIVERS_PER_THREAD
@@ -53,5 +63,55 @@ impl Drop for DirtySet {
     /// Other tasks rely on the task that marked a connection to flush it.
     fn drop(&mut self) {
         self.flush();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+    use std::time::Duration;
+
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+    use crate::transport::chunks::{ChunkPool, Lease};
+    use crate::transport::outbound::{Limits, WriteTimeout};
+    use crate::transport::stream::Socket;
+
+    async fn connect(listener: &TcpListener) -> Outbound {
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        stream.writable().await.unwrap();
+        let write_deadline = Duration::from_secs(2);
+        let limits = Limits { pending_max: 100, write_deadline, write_timeout: WriteTimeout::Close };
+        Outbound::new(Socket::new(stream).split().1, limits, Lease::exempt(&Arc::new(ChunkPool::new(1))))
+    }
+
+    /// The set of a task that has written a byte to each receiver.
+    fn written(receivers: &[&Arc<Outbound>]) -> DirtySet {
+        let mut dirty = DirtySet::default();
+        for outbound in receivers {
+            outbound.append(b"x");
+            dirty.mark(outbound);
+        }
+        dirty
+    }
+
+    fn yields(dirty: &DirtySet) -> bool {
+        pin!(dirty.gather()).poll(&mut Context::from_waker(Waker::noop())).is_pending()
+    }
+
+    #[tokio::test]
+    async fn output_for_links_alone_waits_for_other_tasks_and_never_delays_theirs() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (link, client) =
+            (Arc::new(connect(&listener).await.for_link(100)), Arc::new(connect(&listener).await));
+        let (first, nothing) = (written(&[&link]), written(&[]));
+        assert!(yields(&first) && !yields(&nothing));
+        // A PONG must not overtake the interest that precedes it.
+        let mut second = written(&[&link, &client]);
+        assert_eq!((yields(&second), link.pending()), (false, 2));
+        second.flush();
+        assert_eq!((link.pending(), client.pending()), (0, 0));
     }
 }

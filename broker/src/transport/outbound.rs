@@ -62,6 +62,8 @@ pub struct Outbound {
     /// Unwritten bytes of the current batch.
     in_flight: AtomicUsize,
     dirty: AtomicBool,
+    /// It leads to another server, so the output of many tasks can share a write.
+    is_link: bool,
     /// Set under the lock. Appends are refused from then on.
     closing: AtomicBool,
 }
@@ -139,14 +141,15 @@ impl Outbound {
             lease,
             in_flight: AtomicUsize::new(0),
             dirty: AtomicBool::new(false),
+            is_link: false,
             closing: AtomicBool::new(false),
         }
     }
 
-    /// Lowers the backlog above which publishers are slowed down.
+    /// Makes it the write side of a link, which slows publishers down from a backlog of `stall_bytes` at the latest.
     #[must_use]
-    pub fn stalling_from(mut self, bytes: usize) -> Self {
-        self.stall_bytes = self.stall_bytes.min(bytes);
+    pub fn for_link(mut self, stall_bytes: usize) -> Self {
+        (self.is_link, self.stall_bytes) = (true, self.stall_bytes.min(stall_bytes));
         self
     }
 
@@ -303,9 +306,18 @@ impl Outbound {
         !self.dirty.load(Ordering::Relaxed) && !self.dirty.swap(true, Ordering::AcqRel)
     }
 
+    /// Undoes [`Self::mark_dirty`], so that other tasks flush their own output without waiting for the caller.
+    pub(super) fn unmark(&self) {
+        self.dirty.store(false, Ordering::Release);
+    }
+
+    pub(super) fn is_link(&self) -> bool {
+        self.is_link
+    }
+
     /// Writes as much as the socket accepts without blocking, and leaves the rest to a writer task.
     pub fn flush(self: &Arc<Self>) {
-        self.dirty.store(false, Ordering::Release);
+        self.unmark();
         let mut batch = {
             let mut state = self.state.lock();
             if state.writing || !state.has_output() {
