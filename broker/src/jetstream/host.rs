@@ -88,8 +88,8 @@ impl Host for BrokerHost {
         self.openers.spawn(job);
     }
 
-    fn sync_together(&self, syncs: Vec<Job>) {
-        self.syncers.run_all(syncs);
+    fn spawn_sync(&self, job: Job) {
+        self.syncers.spawn(job);
     }
 
     fn spawn_read(&self, priority: Priority, job: Job) {

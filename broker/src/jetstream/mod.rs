@@ -108,8 +108,8 @@ impl JetStream {
         self.host.openers.stop();
         self.host.readers.stop();
         self.host.background_readers.stop();
-        self.host.wal.stop();
         self.host.syncers.stop();
+        self.host.wal.stop();
     }
 }
 

@@ -76,7 +76,7 @@ pub async fn start(bus: &Arc<Bus>, health: Arc<Health>) -> Result<Option<JetStre
         wal: Arc::default(),
         workers: Workers::start("checkpoint", WORKERS_MIN.max(config.shards / 2))?,
         openers: Workers::start("open", READERS_MIN.max(config.shards))?,
-        syncers: Workers::start("sync", READERS_MIN.max(config.shards) - 1)?,
+        syncers: Workers::start("sync", READERS_MIN.max(config.shards))?,
         readers: Workers::start("read", READERS_MIN.max(config.shards))?,
         background_readers: Workers::start("scan", WORKERS_MIN.max(config.shards / 4))?,
         tunnel,

@@ -56,38 +56,9 @@ impl Workers {
         }
     }
 
-    /// Runs one of the jobs on the calling thread, and waits for the others.
-    pub(super) fn run_all(&self, mut jobs: Vec<Job>) {
-        let (own, (running, all_done)) = (jobs.pop(), channel::<()>());
-        for (job, running) in jobs.into_iter().zip(std::iter::repeat(running)) {
-            self.spawn(Box::new(move || {
-                job();
-                drop(running);
-            }));
-        }
-        own.into_iter().for_each(|job| job());
-        let _ = all_done.recv();
-    }
-
     /// Waits for all jobs and ends the threads.
     pub(super) fn stop(&self) {
         drop(self.sender.lock().take());
         self.threads.lock().drain(..).for_each(threads::join);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn run_all_overlaps_its_jobs_and_waits_for_them() {
-        let (meeting, (sender, done)) = (Arc::new(std::sync::Barrier::new(3)), channel());
-        let job = |_| -> Job {
-            let (meeting, sender) = (Arc::clone(&meeting), sender.clone());
-            Box::new(move || sender.send(meeting.wait()).unwrap())
-        };
-        Workers::start("test", 2).unwrap().run_all((0..3).map(job).collect());
-        assert_eq!(done.try_iter().count(), 3);
     }
 }

@@ -1,6 +1,7 @@
 //! Linux system calls, `/proc` and cgroups.
 
-use std::os::fd::BorrowedFd;
+use std::ops::Range;
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -9,6 +10,21 @@ use tikv_jemalloc_ctl::{Access, AsName};
 /// Allocates the first bytes of a file without changing its length.
 pub(crate) fn preallocate(file: BorrowedFd<'_>, bytes: u64) -> io::Result<()> {
     Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, bytes)?)
+}
+
+/// Writes the dirty pages of a range and waits for them. It does nothing where the call is unavailable.
+#[allow(unsafe_code, reason = "rustix lacks sync_file_range")]
+pub(crate) fn write_out(file: BorrowedFd<'_>, range: Range<u64>) -> io::Result<()> {
+    let (offset, length) = (range.start.cast_signed(), (range.end - range.start).cast_signed());
+    // SAFETY: The call takes no pointer, and the descriptor stays open while it is borrowed.
+    let call = |flags| match unsafe { libc::sync_file_range(file.as_raw_fd(), offset, length, flags) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    };
+    // The kernel reports a failed write only once, so no such error may be dropped. Without flags the call does no I/O,
+    // and fails only if it is unavailable.
+    call(libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER)
+        .or_else(|error| if call(0).is_ok() { Err(error) } else { Ok(()) })
 }
 
 /// Stops reads from updating the file's access time. Linux refuses that for a file of another user, which does no harm.

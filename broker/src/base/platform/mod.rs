@@ -58,6 +58,15 @@ mod tests {
     }
 
     #[test]
+    fn writing_out_succeeds_whether_or_not_a_file_supports_it() {
+        let (file, (_, pipe)) = (tempfile::tempfile().unwrap(), std::io::pipe().unwrap());
+        std::os::unix::fs::FileExt::write_all_at(&file, &[1; 10_000], 0).unwrap();
+        for write_out in [linux::write_out, portable::write_out] {
+            write_out(file.as_fd(), 1..9_000).and(write_out(pipe.as_fd(), 0..1)).unwrap();
+        }
+    }
+
+    #[test]
     fn only_linux_keeps_the_access_time_of_a_file() {
         let file = tempfile::tempfile().unwrap();
         let is_kept = || rustix::fs::fcntl_getfl(&file).unwrap().contains(rustix::fs::OFlags::NOATIME);

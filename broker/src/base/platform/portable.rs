@@ -1,6 +1,7 @@
 //! The fallbacks for systems other than Linux.
 
 use std::io;
+use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::path::PathBuf;
 
@@ -9,6 +10,12 @@ use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System, UpdateKind};
 /// Makes the store write the file out instead.
 pub(crate) fn preallocate(_: BorrowedFd<'_>, _: u64) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
+}
+
+/// Leaves that to the next sync.
+#[allow(clippy::unnecessary_wraps, reason = "it has the signature of the Linux call")]
+pub(crate) fn write_out(_: BorrowedFd<'_>, _: Range<u64>) -> io::Result<()> {
+    Ok(())
 }
 
 /// Leaves that to the mount options.

@@ -75,9 +75,9 @@ pub trait Host: Send + Sync {
     fn spawn_opening(&self, job: Job) {
         self.spawn(job);
     }
-    /// Runs the syncs of a commit, if possible at the same time, and returns after the last.
-    fn sync_together(&self, syncs: Vec<Job>) {
-        syncs.into_iter().for_each(|sync| sync());
+    /// Runs a job that syncs blocks for a commit. It should not queue behind other kinds of jobs.
+    fn spawn_sync(&self, job: Job) {
+        self.spawn(job);
     }
     /// Runs a job that only reads. It should queue only behind reads of the same priority.
     fn spawn_read(&self, _priority: Priority, job: Job) {

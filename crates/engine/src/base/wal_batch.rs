@@ -44,6 +44,12 @@ pub(crate) enum Record {
     Read(Range<u64>, usize),
 }
 
+impl Record {
+    pub(crate) fn entry(&self) -> Option<&Entry> {
+        if let Self::Entry(entry) | Self::WrittenAhead(entry, _) = self { Some(entry) } else { None }
+    }
+}
+
 /// The machine that wrote a batch.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Owner {
@@ -52,7 +58,7 @@ pub(crate) enum Owner {
     Shard(usize),
 }
 
-/// Returned to the owner once its batch is durable.
+/// Returned to the owner once its batch, or one group's part of it, is durable.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Receipt {
     pub(crate) tickets: Vec<(GroupId, Ticket)>,
@@ -62,6 +68,8 @@ pub(crate) struct Receipt {
     pub(crate) set_aside: Vec<GroupId>,
     /// Payload bytes of the batch.
     pub(crate) bytes: u64,
+    /// The number of its records.
+    pub(crate) records: usize,
 }
 
 /// The WAL operations of one machine's turn.
@@ -73,15 +81,48 @@ pub struct Batch {
     pub(crate) must_sync: bool,
     /// Bytes of the messages that are in blocks already.
     pub(crate) bytes_written_ahead: usize,
+    /// Those blocks are durable, so the WAL writer logs stubs.
+    pub(crate) are_blocks_synced: bool,
     pub(crate) receipt: Receipt,
 }
 
 impl Batch {
     pub(crate) fn push(&mut self, group: GroupId, record: Record) {
-        if let Record::Entry(entry) = &record {
-            self.receipt.bytes += entry.payload.len() as u64;
+        self.receipt.bytes += record.entry().map_or(0, |entry| entry.payload.len() as u64);
+        self.receipt.records += 1;
+        if let Record::WrittenAhead(_, chunks) = &record {
+            self.bytes_written_ahead += chunks.iter().map(|chunk| chunk.bytes).sum::<usize>();
         }
         self.records.push((group, record));
+    }
+
+    /// The groups that it writes or confirms something for, with repetitions.
+    pub(crate) fn groups(&self) -> impl Iterator<Item = GroupId> {
+        let Receipt { tickets, sessions, set_aside, .. } = &self.receipt;
+        (self.records.iter().map(|(group, _)| *group))
+            .chain(tickets.iter().map(|(group, _)| *group))
+            .chain(sessions.iter().map(|(group, _)| *group))
+            .chain(set_aside.iter().copied())
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.groups().next().is_none()
+    }
+
+    /// Takes out one group's records, with its part of the receipt.
+    pub(crate) fn split_off(&mut self, group: GroupId) -> Self {
+        let mut part = Self { owner: self.owner, must_sync: self.must_sync, ..Self::default() };
+        self.records
+            .extract_if(.., |(own, _)| *own == group)
+            .for_each(|(_, record)| part.push(group, record));
+        let Receipt { tickets, sessions, set_aside, bytes, records } = &mut self.receipt;
+        part.receipt.tickets.extend(tickets.extract_if(.., |(own, _)| *own == group));
+        part.receipt.sessions.extend(sessions.extract_if(.., |(own, _)| *own == group));
+        part.receipt.set_aside.extend(set_aside.extract_if(.., |own| *own == group));
+        *bytes -= part.receipt.bytes;
+        *records -= part.receipt.records;
+        self.bytes_written_ahead -= part.bytes_written_ahead;
+        part
     }
 
     /// Takes the contents and leaves an empty batch of the same owner.
@@ -124,6 +165,8 @@ pub struct WalStats {
     pub(crate) position: AtomicU64,
     /// Incremented before and after each write, so it is odd during one.
     pub(crate) activity: AtomicU64,
+    /// The number of the oldest running sync of a busy group's blocks, or zero.
+    pub(crate) oldest_block_sync: AtomicU64,
 }
 
 impl WalStats {

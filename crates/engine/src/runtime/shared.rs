@@ -27,12 +27,14 @@ use crate::runtime::mailboxes::Mailboxes;
 use crate::runtime::transport::Transport;
 use crate::storage::draft::Isolated;
 use crate::storage::layout::Storage;
+use crate::storage::pace::Pace;
 
 pub(crate) struct Shared {
     pub(crate) host: Arc<dyn Host>,
     pub(crate) config: Config,
     pub(crate) settings: Arc<ArcSwap<Settings>>,
     pub(crate) storage: Arc<Storage>,
+    pub(crate) pace: Arc<Pace>,
     pub(crate) directory: Directory,
     pub(crate) cluster: Arc<ClusterState>,
     pub(crate) health: Arc<Health>,
@@ -51,7 +53,9 @@ impl Shared {
         health: Arc<Health>,
         cluster: Arc<ClusterState>,
     ) -> Self {
-        let storage = Arc::new(Storage::new(&config, cache_max(settings.working_memory, 0)));
+        let timekeeper = Arc::clone(&host);
+        let pace = Arc::new(Pace::new(Box::new(move || timekeeper.now().monotonic)));
+        let storage = Arc::new(Storage::new(&config, cache_max(settings.working_memory, 0)).with_pace(&pace));
         let (settings, wal) = (Arc::new(ArcSwap::from_pointee(settings)), Arc::<WalStats>::default());
         let mailboxes = Arc::new(Mailboxes::new(&config));
         let transport = Transport {
@@ -67,6 +71,7 @@ impl Shared {
             config,
             settings,
             storage,
+            pace,
             directory: Directory::default(),
             cluster,
             health,

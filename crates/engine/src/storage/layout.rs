@@ -24,6 +24,7 @@ use store::stream::{
     SharedDirSync, Space, StreamStore, WriteBack,
 };
 
+use super::pace::{Pace, PacedDisk};
 use crate::base::settings::Config;
 use crate::catalogue::Asset;
 
@@ -53,6 +54,8 @@ impl OpenHints {
 #[derive(Clone)]
 pub(crate) struct Storage {
     pub(crate) disk: Arc<dyn Disk>,
+    /// The same disk, as open streams use it.
+    stream_disk: Arc<dyn Disk>,
     pub(crate) dir: PathBuf,
     pub(crate) cache: Arc<Cache>,
     pub(crate) write_back: Arc<WriteBack>,
@@ -70,8 +73,10 @@ impl Storage {
     pub(crate) fn new(config: &Config, cache_bytes: usize) -> Self {
         let (cache, write_back) = (Arc::new(Cache::new(cache_bytes)), Arc::default());
         let disk = ClosingDisk::new(Arc::clone(&config.disk), Arc::clone(&cache), Arc::clone(&write_back));
+        let disk: Arc<dyn Disk> = Arc::new(disk);
         Self {
-            disk: Arc::new(disk),
+            stream_disk: Arc::clone(&disk),
+            disk,
             dir: config.dir.clone(),
             cache,
             write_back,
@@ -83,6 +88,11 @@ impl Storage {
             domain: config.domain.as_deref().map(Arc::from),
             parent_syncs: Arc::default(),
         }
+    }
+
+    /// Makes the syncs of streams keep this pace.
+    pub(crate) fn with_pace(self, pace: &Arc<Pace>) -> Self {
+        Self { stream_disk: Arc::new(PacedDisk { disk: self.stream_disk, pace: Arc::clone(pace) }), ..self }
     }
 
     /// Another store on the same disk, with the same keys.
@@ -150,7 +160,7 @@ impl Storage {
                     ..FileOptions::new(asset.group.0, Arc::clone(&self.cache))
                 };
                 let dir = self.stream_dir(asset.group);
-                let (store, recovered) = FileStore::open(Arc::clone(&self.disk), &dir, options)?;
+                let (store, recovered) = FileStore::open(Arc::clone(&self.stream_disk), &dir, options)?;
                 (Box::new(store), recovered)
             }
         };

@@ -6,6 +6,7 @@ pub(crate) mod draft;
 pub(crate) mod evidence;
 pub(crate) mod identity;
 pub(crate) mod layout;
+pub(crate) mod pace;
 pub(crate) mod raft_log;
 pub(crate) mod recovery;
 pub(crate) mod set_aside;

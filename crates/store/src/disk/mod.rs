@@ -11,6 +11,7 @@ mod spare_inodes;
 
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -56,6 +57,11 @@ pub trait File: fmt::Debug + Send + Sync {
     fn write_at(&self, bytes: &[u8], offset: u64) -> Result<()>;
     /// Makes all earlier writes and the length durable (`fdatasync`).
     fn sync(&self) -> Result<()>;
+    /// Sends a range's writes to the device and waits for them, where the system can. That shortens the next
+    /// `sync`, but makes nothing durable. An error counts as a failed sync.
+    fn write_out(&self, _range: Range<u64>) -> Result<()> {
+        Ok(())
+    }
     /// Truncates the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> Result<()>;
     /// Preallocates space without changing the contents. If the file system lacks support, the existing

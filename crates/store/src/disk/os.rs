@@ -5,6 +5,7 @@
 
 use std::fs;
 use std::io;
+use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -29,9 +30,12 @@ pub struct Calls {
     pub read_cached: Option<ReadAt>,
     /// Stops reads from updating a file's access time, for which they could wait for the journal (`O_NOATIME`).
     pub keep_access_time: Option<fn(BorrowedFd<'_>)>,
+    /// Writes the dirty pages of a range and waits for them (`sync_file_range`).
+    pub write_out: Option<WriteOut>,
 }
 
 type ReadAt = fn(BorrowedFd<'_>, &mut [u8], u64) -> io::Result<usize>;
+type WriteOut = fn(BorrowedFd<'_>, Range<u64>) -> io::Result<()>;
 
 /// The operating system's file system.
 #[derive(Debug, Clone, Copy, Default)]
@@ -170,6 +174,10 @@ impl File for OsFile {
 
     fn sync(&self) -> Result<()> {
         self.file.sync_data().at("sync", &self.path)
+    }
+
+    fn write_out(&self, range: Range<u64>) -> Result<()> {
+        self.calls.write_out.map_or(Ok(()), |call| call(self.file.as_fd(), range).at("sync", &self.path))
     }
 
     fn set_len(&self, len: u64) -> Result<()> {

@@ -8,6 +8,7 @@
 //!
 //! A few inodes are reserved too, for every file except those that hold messages.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -210,6 +211,10 @@ impl File for ReserveFile {
 
     fn sync(&self) -> Result<()> {
         self.file.sync()
+    }
+
+    fn write_out(&self, range: Range<u64>) -> Result<()> {
+        self.file.write_out(range)
     }
 
     fn set_len(&self, len: u64) -> Result<()> {

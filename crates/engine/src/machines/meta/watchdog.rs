@@ -10,25 +10,29 @@ const STALL_TICKS: u64 = 100;
 const BLOCKED_TICKS: u64 = 20;
 
 pub(super) struct Watchdog {
-    /// `WalStats::activity`, and for how many ticks that write has been running.
-    wal_activity: (u64, u64),
+    /// The numbers of the running WAL write and of the oldest running sync of blocks, and for how many ticks each has run.
+    writes: [(u64, u64); 2],
     /// `ShardLoad::rounds` of each shard, and for how many ticks it has not changed.
     shard_rounds: Vec<(u64, u64)>,
 }
 
 impl Watchdog {
     pub(super) fn new(shared: &Shared) -> Self {
-        Self { wal_activity: (0, 0), shard_rounds: vec![(0, 0); shared.mailboxes.shards.len()] }
+        Self { writes: Default::default(), shard_rounds: vec![(0, 0); shared.mailboxes.shards.len()] }
     }
 
     pub(super) fn is_wal_stalled(&self) -> bool {
-        self.wal_activity.1 >= STALL_TICKS
+        self.writes.iter().any(|(_, ticks)| *ticks >= STALL_TICKS)
     }
 
     pub(super) fn tick(&mut self, shared: &Shared) {
-        let (activity, (before, ticks)) = (shared.wal.activity.load(Relaxed), self.wal_activity);
-        self.wal_activity = (activity, if activity == before && activity % 2 == 1 { ticks + 1 } else { 0 });
-        if self.wal_activity.1 == STALL_TICKS {
+        let was_stalled = self.is_wal_stalled();
+        let wal_write = Some(shared.wal.activity.load(Relaxed)).filter(|activity| activity % 2 == 1);
+        let running = [wal_write.unwrap_or(0), shared.wal.oldest_block_sync.load(Relaxed)];
+        for ((before, ticks), number) in self.writes.iter_mut().zip(running) {
+            *ticks = if std::mem::replace(before, number) == number && number > 0 { *ticks + 1 } else { 0 };
+        }
+        if self.is_wal_stalled() && !was_stalled {
             tracing::warn!(
                 "JetStream: a WAL write has taken 10s; other servers take over until the disk responds"
             );

@@ -36,6 +36,9 @@ const HANDOVER_TICKS: u32 = 7;
 /// Files that a shard deletes itself. Each block takes milliseconds, in which its other streams wait.
 const INLINE_DELETIONS_MAX: usize = 64;
 
+/// A stream has little in flight below one part in this many of its shard's limit.
+const SMALL_DIVISOR: u64 = 64;
+
 /// How far the shard is with shutting down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
@@ -221,10 +224,16 @@ impl Context {
         limits.filter(|limit| members.has_quorum(|peer| full_at(peer) >= Some(*limit))).max()
     }
 
-    /// Whether file streams have to wait for syncs or checkpoints before they take more messages.
+    /// Whether a file stream has to wait for syncs or checkpoints before it takes more messages. It has `pending` bytes
+    /// for its next entry. A stream with little in flight may exceed the shard's limit by a quarter, so that it does not
+    /// wait for the bulk data of others.
     #[inline]
-    pub(super) fn is_disk_behind(&self) -> bool {
-        self.wal.unsynced_bytes() > self.inflight_bytes_max
+    pub(super) fn waits_for_disk(&self, group: GroupId, pending: u64) -> bool {
+        let (unsynced, limit) = (self.wal.unsynced_bytes(), self.inflight_bytes_max);
+        let is_small = || {
+            self.raft.status(group).is_some_and(|own| own.inflight_bytes + pending < limit / SMALL_DIVISOR)
+        };
+        unsynced > limit && (unsynced > limit + limit / 4 || !is_small())
             || self.jobs > 0 && self.shared.wal.is_overfull.load(Relaxed)
     }
 }

@@ -26,7 +26,7 @@ pub(super) struct WalQueue {
     pub(super) is_awaited: bool,
     /// When it is written even if nothing waits.
     due: Option<Duration>,
-    unconfirmed: usize,
+    unconfirmed_records: usize,
     unsynced_bytes: u64,
     failure: Option<Failure>,
 }
@@ -60,7 +60,7 @@ impl WalQueue {
 
     /// Whether no further confirmation will arrive.
     pub(super) fn is_flushed(&self) -> bool {
-        self.unconfirmed == 0 || self.failure.is_some()
+        self.unconfirmed_records == 0 || self.failure.is_some()
     }
 
     /// Whether the batch can wait for more records.
@@ -82,13 +82,13 @@ impl WalQueue {
         }
         (self.due, self.lazy, self.is_awaited) = (None, 0, false);
         let batch = Some(self.batch.take()).filter(|_| self.failure.is_none())?;
-        self.unconfirmed += 1;
+        self.unconfirmed_records += batch.receipt.records;
         self.unsynced_bytes += batch.receipt.bytes;
         Some(batch)
     }
 
     pub(super) fn confirm(&mut self, receipt: &Receipt) {
-        self.unconfirmed -= 1;
+        self.unconfirmed_records -= receipt.records;
         self.unsynced_bytes = self.unsynced_bytes.saturating_sub(receipt.bytes);
     }
 

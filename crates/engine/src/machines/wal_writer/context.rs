@@ -12,12 +12,14 @@ use crate::base::wal_batch::WalStats;
 use crate::runtime::mailboxes::Mailboxes;
 use crate::runtime::shared::Shared;
 use crate::storage::layout::Storage;
+use crate::storage::pace::Pace;
 
 pub(super) struct Context {
     pub(super) host: Arc<dyn Host>,
     pub(super) config: Config,
     pub(super) settings: Arc<ArcSwap<Settings>>,
     pub(super) storage: Arc<Storage>,
+    pub(super) pace: Arc<Pace>,
     pub(super) health: Arc<Health>,
     pub(super) usage: Arc<ServerUsage>,
     pub(super) stats: Arc<WalStats>,
@@ -31,6 +33,7 @@ impl Context {
             config: shared.config.clone(),
             settings: Arc::clone(&shared.settings),
             storage: Arc::clone(&shared.storage),
+            pace: Arc::clone(&shared.pace),
             health: Arc::clone(&shared.health),
             usage: Arc::clone(&shared.usage),
             stats: Arc::clone(&shared.wal),

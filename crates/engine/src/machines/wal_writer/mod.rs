@@ -1,7 +1,7 @@
 //! Group commit: writes the batches of all machines, syncs once, and confirms them.
 //!
 //! Machines keep working during a sync, and their next batches share the next one. The slower the disk, the
-//! larger the batches.
+//! larger the batches. A busy group's records first wait for a sync of its blocks, which delays no other group.
 //!
 //! When disk space or file descriptors run out, the WAL stalls: batches wait, and the write is retried. Any
 //! other error, and every failed sync, ends it until the server restarts.
@@ -14,7 +14,7 @@ mod space;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -67,8 +67,9 @@ pub struct WalWriter {
     reloaded: Vec<(GroupId, GroupLog)>,
     /// Set while the WAL is stalled.
     retry_due: Option<Duration>,
-    /// The time spent syncing blocks since the last WAL sync, as part of which it counts.
-    block_sync_time: Duration,
+    block_syncs: BlockSyncs,
+    /// A group that is not busy has logged an entry since the last sync.
+    has_small_commit: bool,
     space: SpaceWatch,
     idle: IdleWatch,
 }
@@ -97,15 +98,24 @@ impl WalWriter {
             appended: 0,
             reloaded: Vec::new(),
             retry_due: None,
-            block_sync_time: Duration::ZERO,
+            block_syncs: BlockSyncs::default(),
+            has_small_commit: false,
             space,
             idle: IdleWatch::default(),
         }
     }
 
-    /// Writes and syncs the batches, then confirms them to their machines.
+    /// Writes and syncs the batches, then confirms them to their machines. The part of a busy group follows
+    /// later, with a confirmation of its own.
     pub fn write(&mut self, batches: Vec<Batch>) {
-        self.backlog.extend(batches);
+        self.backlog.extend(self.block_syncs.advance(&self.cx, batches));
+        self.write_backlog();
+    }
+
+    fn write_backlog(&mut self) {
+        if self.backlog.is_empty() && self.retry_due.is_none() {
+            return;
+        }
         let mut backlog = std::mem::take(&mut self.backlog);
         if self.attempt(|writer| writer.commit(backlog.make_contiguous())) {
             for batch in backlog {
@@ -120,6 +130,10 @@ impl WalWriter {
     /// Writes and syncs a batch for a machine that waits for the result. After false, the machine gets the
     /// confirmation or the failure as input.
     pub fn write_in_place(&mut self, batch: &Batch) -> bool {
+        if self.block_syncs.may_hold(&self.cx, batch) {
+            self.write(vec![batch.clone()]);
+            return false;
+        }
         let is_written =
             self.retry_due.is_none() && self.attempt(|writer| writer.commit(std::slice::from_ref(batch)));
         if is_written {
@@ -146,7 +160,7 @@ impl WalWriter {
     /// Performs a due retry, sync, mark, renewal or check of the free space.
     pub fn handle_timeout(&mut self) {
         if self.retry_due.is_some() {
-            return self.write(Vec::new());
+            return self.write_backlog();
         }
         self.attempt(|writer| {
             let now = writer.now();
@@ -165,9 +179,8 @@ impl WalWriter {
 
     /// Syncs and closes the WAL, after all machines have finished.
     pub fn close(&mut self) {
-        if self.retry_due.is_some() {
-            self.write(Vec::new());
-        }
+        self.backlog.extend(self.block_syncs.abandon());
+        self.write_backlog();
         self.attempt(|writer| {
             writer.sync()?;
             if writer.renewal_due.take().is_some() {
@@ -221,15 +234,17 @@ impl WalWriter {
     }
 
     fn commit(&mut self, batches: &[Batch]) -> Result<(), wal::Error> {
-        let records = batches.iter().flat_map(|batch| &batch.records).skip(self.appended);
-        let synced = self.sync_blocks(records.clone());
-        for (group, record) in records {
+        let records =
+            batches.iter().flat_map(|batch| batch.records.iter().map(move |record| (batch, record)));
+        let now = self.now();
+        for (batch, (group, record)) in records.skip(self.appended) {
             match record {
-                Record::WrittenAhead(entry, chunks) if synced.contains(group) => {
+                Record::WrittenAhead(entry, chunks) if batch.are_blocks_synced => {
                     self.append_stub(*group, entry, chunks)?;
                 }
                 _ => self.append(*group, record)?,
             }
+            self.has_small_commit |= record.entry().is_some() && !self.block_syncs.is_busy(*group, now);
             self.appended += 1;
         }
         let must_sync = batches.iter().any(|batch| batch.must_sync);
@@ -248,18 +263,6 @@ impl WalWriter {
         // Publishers that are about to be answered must find the volume's current state.
         self.space.check(&self.cx, self.cx.host.now().monotonic);
         Ok(())
-    }
-
-    /// Returns the groups whose entries can be logged as stubs.
-    fn sync_blocks<'a>(&mut self, records: impl Iterator<Item = &'a (GroupId, Record)>) -> BTreeSet<GroupId> {
-        let blocks = BlockSyncs::of(records, self.cx.config.busy_bytes);
-        if blocks.is_empty() {
-            return BTreeSet::new();
-        }
-        let began = self.now();
-        let synced = blocks.run(&*self.cx.host);
-        self.block_sync_time += self.now().saturating_sub(began);
-        synced
     }
 
     fn append_stub(&mut self, id: GroupId, entry: &Entry, chunks: &[WrittenAhead]) -> Result<(), wal::Error> {
@@ -344,10 +347,13 @@ impl WalWriter {
         if !self.wal.is_dirty() {
             return Ok(());
         }
-        let began = self.now().saturating_sub(std::mem::take(&mut self.block_sync_time));
+        let began = self.now();
         self.wal.sync()?;
         let ended = self.now();
-        self.cx.stats.record_sync(began, ended);
+        self.cx.stats.record_sync(began.saturating_sub(self.block_syncs.take_duration()), ended);
+        if std::mem::take(&mut self.has_small_commit) {
+            self.cx.pace.record_small_commit(began, ended);
+        }
         self.cx.stats.position.store(self.wal.position(), Relaxed);
         self.mark_due = Some(ended + MARK_AFTER);
         Ok(())

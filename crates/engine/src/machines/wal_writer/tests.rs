@@ -17,6 +17,7 @@ use crate::runtime::cluster_state::ClusterWriter;
 use crate::runtime::input::ShardInput;
 
 const GROUP: GroupId = GroupId(16);
+const BUSY: GroupId = GroupId(17);
 
 /// A host that has a clock, and collects jobs. With a disk, each change to that takes a millisecond.
 #[derive(Default)]
@@ -43,8 +44,8 @@ impl Host for Clock {
     fn routes(&self) -> Routes {
         unreachable!()
     }
-    fn write_wal(&self, _: Batch) {
-        unreachable!()
+    fn write_wal(&self, batch: Batch) {
+        assert!(batch.is_empty());
     }
     fn write_wal_in_place(&self, _: &Batch) -> Option<bool> {
         unreachable!()
@@ -157,37 +158,115 @@ fn a_group_is_not_relocated_again_before_new_data_arrives() {
     assert_eq!(writer.wal.position(), position);
 }
 
+/// A batch with entry 1 of [`GROUP`], and entry 1 of [`BUSY`], which is written ahead.
+fn mixed_batch(disk: &Arc<FaultDisk>) -> Batch {
+    let options = FileOptions::new(1, Arc::new(Cache::new(0)));
+    let (mut store, _) = FileStore::open(disk.clone(), Path::new("/stream"), options).unwrap();
+    let message = Store {
+        sequence: 1,
+        timestamp: store::Timestamp(1),
+        subject: b"s",
+        headers: b"",
+        payload: &vec![1; 2 << 20],
+        expiry: Expiry::MaxAge,
+        traits: Traits::default(),
+    };
+    let mut payload = bytes::BytesMut::new();
+    encode_store(&message, &mut payload);
+    let large = Entry { index: 1, term: 1, is_membership: false, payload: payload.freeze() };
+    let chunks = store.write_ahead(1, &large.payload, &mut [message.as_append()].into_iter());
+    let mut batch = batch([entry(1)]);
+    batch.push(BUSY, Record::WrittenAhead(large, chunks));
+    batch.receipt.sessions = vec![(BUSY, 1), (GROUP, 2)];
+    batch
+}
+
+fn busy_batch(record: Record) -> Batch {
+    let mut batch = batch([]);
+    batch.push(BUSY, record);
+    batch
+}
+
+fn finish_block_sync(writer: &mut WalWriter, host: &Clock) {
+    let job = host.2.lock().pop().unwrap();
+    job();
+    writer.write(vec![Batch::default()]);
+}
+
+/// The number of records and the sessions of each confirmation.
+fn confirmed(writer: &WalWriter) -> Vec<(usize, Vec<(GroupId, u64)>)> {
+    let receipt = |event| match event {
+        WalEvent::Persisted(receipt) => Some((receipt.records, receipt.sessions)),
+        _ => None,
+    };
+    events(writer).into_iter().filter_map(receipt).collect()
+}
+
+fn logged(writer: &WalWriter, group: GroupId) -> Option<std::ops::Range<u64>> {
+    writer.wal.group(in_wal(group)).map(|group| group.entries)
+}
+
+#[test]
+fn only_a_groups_own_records_wait_for_the_sync_of_its_blocks() {
+    let (mut writer, host, disk) = start(SyncPolicy::BeforeAck);
+    writer.write(vec![mixed_batch(&disk)]);
+    assert_eq!(confirmed(&writer), [(1, vec![(GROUP, 2)])]);
+    assert!(writer.write_in_place(&batch([entry(2)])) && !writer.write_in_place(&busy_batch(entry(2))));
+    assert_eq!(
+        (confirmed(&writer), logged(&writer, GROUP), logged(&writer, BUSY)),
+        (vec![], Some(1..3), None)
+    );
+    assert_eq!(writer.cx.stats.oldest_block_sync.load(Relaxed), 1);
+    finish_block_sync(&mut writer, &host);
+    assert_eq!(
+        (confirmed(&writer), logged(&writer, BUSY)),
+        (vec![(1, vec![(BUSY, 1)]), (1, vec![])], Some(1..3))
+    );
+    let stats = &writer.cx.stats;
+    assert!(stats.bytes_in_blocks.load(Relaxed) > 1 << 20 && stats.oldest_block_sync.load(Relaxed) == 0);
+}
+
+#[test]
+fn entries_are_logged_whole_if_the_sync_of_their_blocks_fails_or_the_wal_closes_first() {
+    for is_closed in [false, true] {
+        let (mut writer, host, disk) = start(SyncPolicy::BeforeAck);
+        writer.write(vec![mixed_batch(&disk)]);
+        writer.write(vec![busy_batch(entry(2))]);
+        if is_closed {
+            writer.close();
+        } else {
+            disk.inject(Rule::new(Operation::Sync, Effect::Fail(ENOSPC)).once());
+            finish_block_sync(&mut writer, &host);
+        }
+        assert_eq!((logged(&writer, BUSY), writer.cx.stats.bytes_in_blocks.load(Relaxed)), (Some(1..3), 0));
+        assert!(writer.cx.stats.failure.get().is_none());
+    }
+}
+
+#[test]
+fn a_busy_group_does_not_slow_itself_with_its_small_entries() {
+    let (mut writer, host, disk) = start(SyncPolicy::BeforeAck);
+    writer.write(vec![mixed_batch(&disk).split_off(BUSY)]);
+    finish_block_sync(&mut writer, &host);
+    writer.write(vec![busy_batch(entry(2))]);
+    assert!(writer.cx.pace.piece_time().is_none());
+    writer.write(vec![batch([entry(1)])]);
+    assert!(writer.cx.pace.piece_time().is_some());
+}
+
 #[test]
 fn the_sync_of_a_block_counts_towards_the_sync_time() {
-    let sync_micros = |is_written_ahead: bool| {
-        let (mut writer, clock, disk) = start(SyncPolicy::BeforeAck);
-        let options = FileOptions::new(1, Arc::new(Cache::new(0)));
-        let (mut store, _) = FileStore::open(disk.clone(), Path::new("/stream"), options).unwrap();
-        let message = Store {
-            sequence: 1,
-            timestamp: store::Timestamp(1),
-            subject: b"s",
-            headers: b"",
-            payload: &vec![1; if is_written_ahead { 2 << 20 } else { 1 }],
-            expiry: Expiry::MaxAge,
-            traits: Traits::default(),
-        };
-        let mut payload = bytes::BytesMut::new();
-        encode_store(&message, &mut payload);
-        let entry = Entry { index: 1, term: 1, is_membership: false, payload: payload.freeze() };
-        let chunks = store.write_ahead(1, &entry.payload, &mut [message.as_append()].into_iter());
-        let record =
-            if chunks.is_empty() { Record::Entry(entry) } else { Record::WrittenAhead(entry, chunks) };
-        assert!(clock.1.set(disk).is_ok() && writer.write_in_place(&batch([record])));
-        let stats = &writer.cx.stats;
-        assert_eq!(
-            (stats.syncs.load(Relaxed), stats.bytes_in_blocks.load(Relaxed) > 0),
-            (1, is_written_ahead)
-        );
-        stats.sync_micros.load(Relaxed)
-    };
+    let (mut writer, host, disk) = start(SyncPolicy::BeforeAck);
+    let busy = mixed_batch(&disk).split_off(BUSY);
+    assert!(host.1.set(disk).is_ok());
+    let micros = |writer: &WalWriter| writer.cx.stats.sync_micros.swap(0, Relaxed);
+    writer.write(vec![batch([entry(1)])]);
+    micros(&writer);
+    writer.write(vec![batch([entry(2)]), busy]);
+    let alone = micros(&writer);
+    finish_block_sync(&mut writer, &host);
     // The block's file and the two directories above it.
-    assert_eq!(sync_micros(true) - sync_micros(false), 3000);
+    assert_eq!(micros(&writer) - alone, 3000);
 }
 
 #[test]

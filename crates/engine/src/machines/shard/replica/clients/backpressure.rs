@@ -85,7 +85,8 @@ impl Clients {
 fn takes_message(local: &Local, log: &Log, cx: &Context) -> bool {
     let pending = local.effects.proposal.len() as u64;
     let has_share = !local.is_replicated() || cx.admission.may_propose(log.uncommitted_bytes(), pending);
-    let is_held = local.is_durable() && cx.is_disk_behind() || cx.shared.cluster.holds_messages();
+    let is_held =
+        local.is_durable() && cx.waits_for_disk(local.group, pending) || cx.shared.cluster.holds_messages();
     has_share && !is_held && local.stream.takes_messages()
 }
 
