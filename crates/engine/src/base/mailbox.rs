@@ -104,7 +104,8 @@ impl<T: Weighted> Mailbox<T> {
     #[inline]
     fn set_bytes(&self, queue: &mut Queue<T>, bytes: usize) {
         queue.bytes = bytes;
-        self.is_congested.store(bytes > self.limit(4), Relaxed);
+        self.is_congested
+            .store(bytes > self.limit(4) || queue.clients.len() > self.messages_max / 4, Relaxed);
         self.report(queue);
     }
 
@@ -133,7 +134,7 @@ impl<T: Weighted> Mailbox<T> {
         self.lock().push(input);
     }
 
-    /// Whether more than a quarter of the client lane's bytes are taken.
+    /// Whether more than a quarter of the client lane's bytes or messages are taken.
     pub(crate) fn is_congested(&self) -> bool {
         self.is_congested.load(Relaxed)
     }
@@ -385,6 +386,13 @@ mod tests {
         mailbox.lock().push_request("first");
         mailbox.lock().push_request("second");
         assert_eq!(take(&mailbox, false), ["second", "m", "first"]);
+    }
+
+    #[test]
+    fn many_small_messages_congest_a_mailbox_long_before_it_refuses_them() {
+        let mailbox = Mailbox::new(100, 1 << 20);
+        let push = |count| (0..count).all(|_| mailbox.lock().push_message(1, || "m"));
+        assert!(push(20) && !mailbox.is_congested() && push(10) && mailbox.is_congested());
     }
 
     #[test]

@@ -75,8 +75,9 @@ impl Admission {
     }
 
     /// Whether the publishers to a backlog of this size should slow down.
-    pub(super) fn is_congested(&self, bytes: usize) -> bool {
-        bytes > self.free_backlog_bytes() / CONGESTION_DIVISOR
+    pub(super) fn is_congested(&self, messages: usize, bytes: usize) -> bool {
+        messages > self.backlog_messages_max / (CONGESTION_DIVISOR + 1)
+            || bytes > self.free_backlog_bytes() / CONGESTION_DIVISOR
     }
 
     fn free_backlog_bytes(&self) -> usize {
@@ -124,10 +125,11 @@ mod tests {
         let state = |bytes: usize| {
             let admission = admission();
             let _backlog = admission.backlog_bytes.try_take(bytes as u64, MAX);
-            (admission.is_congested(bytes), admission.may_queue(1, bytes), admission.may_queue(0, 0))
+            (admission.is_congested(1, bytes), admission.may_queue(1, bytes), admission.may_queue(0, 0))
         };
         assert_eq!([300, 301].map(state), [(false, true, true), (true, true, true)]);
         assert_eq!([960, 961].map(state), [(true, true, true), (true, false, true)]);
         assert!(!admission().may_queue(100, 100));
+        assert_eq!([25, 26].map(|messages| admission().is_congested(messages, 100)), [false, true]);
     }
 }

@@ -68,7 +68,7 @@ impl Clients {
     }
 
     pub(crate) fn publish_congestion(&self, local: &Local, cx: &Context) {
-        let is_congested = cx.admission.is_congested(self.backlog.bytes());
+        let is_congested = cx.admission.is_congested(self.backlog.len(), self.backlog.bytes());
         // Publishers read it for every message, so it is written only when it changes.
         if local.entry.is_congested.load(Relaxed) != is_congested {
             local.entry.is_congested.store(is_congested, Relaxed);

@@ -51,9 +51,10 @@ impl EarlyPublishes {
         if cx.admission.may_queue(self.queue.len(), self.queue.bytes()) {
             let bytes = size_of::<ClientInput>() + input.size();
             self.queue.push_back(input, bytes, [&cx.admission.backlog_bytes]);
-            self.entry
-                .is_congested
-                .store(is_current && cx.admission.is_congested(self.queue.bytes()), Relaxed);
+            self.entry.is_congested.store(
+                is_current && cx.admission.is_congested(self.queue.len(), self.queue.bytes()),
+                Relaxed,
+            );
         } else {
             let code =
                 if is_current { ErrorCode::STREAM_TOO_MANY_REQUESTS } else { ErrorCode::CLUSTER_NOT_LEADER };
