@@ -147,6 +147,10 @@ pub(super) struct Unflushed {
 }
 
 impl Unflushed {
+    pub(super) fn is_empty(&self) -> bool {
+        !self.is_used.load(Relaxed)
+    }
+
     /// Moves the links into a set that is about to be flushed.
     #[inline]
     pub(super) fn drain_into(&self, dirty: &mut DirtySet) {

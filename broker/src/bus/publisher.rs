@@ -405,9 +405,9 @@ impl Publisher {
     }
 
     /// Precedes a flush after little work, whose writes to other servers can be shared with other tasks.
-    pub fn gather(&mut self) -> impl Future<Output = ()> {
-        self.bus.unflushed.drain_into(&mut self.dirty);
-        self.dirty.gather()
+    pub fn gather(&self) -> impl Future<Output = ()> {
+        // The changes of interest stay where they are, because the PONG of another task may have to follow them.
+        self.dirty.gather(!self.bus.unflushed.is_empty())
     }
 
     /// Writes everything that was buffered and updates the shared counters. Needs a tokio runtime context.

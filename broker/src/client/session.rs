@@ -168,7 +168,7 @@ impl Session {
     }
 
     /// Lets the output of a small read share its writes to other servers with that of other connections.
-    pub(super) fn gather(&mut self) -> impl Future<Output = ()> {
+    pub(super) fn gather(&self) -> impl Future<Output = ()> {
         self.publisher.gather()
     }
 

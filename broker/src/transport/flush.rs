@@ -23,11 +23,12 @@ impl DirtySet {
         }
     }
 
-    /// If all are links, and few, lets the tasks that are ready run first. The first flush then writes the output of all of them.
-    pub async fn gather(&self) {
-        if (1..RECEIVERS_PER_THREAD).contains(&self.0.len())
-            && self.0.iter().all(|outbound| outbound.is_link())
-        {
+    /// If the task has output only for a few links, lets the tasks that are ready run first. The first flush then writes
+    /// the output of all of them. `has_interest` stands for output to links that are not in the set.
+    pub async fn gather(&self, has_interest: bool) {
+        let is_for_links =
+            self.0.len() < RECEIVERS_PER_THREAD && self.0.iter().all(|outbound| outbound.is_link());
+        if is_for_links && (has_interest || !self.0.is_empty()) {
             self.0.iter().for_each(|outbound| outbound.unmark());
             tokio::task::yield_now().await;
         }
@@ -98,7 +99,7 @@ mod tests {
     }
 
     fn yields(dirty: &DirtySet) -> bool {
-        pin!(dirty.gather()).poll(&mut Context::from_waker(Waker::noop())).is_pending()
+        pin!(dirty.gather(false)).poll(&mut Context::from_waker(Waker::noop())).is_pending()
     }
 
     #[tokio::test]
