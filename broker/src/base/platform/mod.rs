@@ -62,7 +62,8 @@ mod tests {
         let (file, (_, pipe)) = (tempfile::tempfile().unwrap(), std::io::pipe().unwrap());
         std::os::unix::fs::FileExt::write_all_at(&file, &[1; 10_000], 0).unwrap();
         for write_out in [linux::write_out, portable::write_out] {
-            write_out(file.as_fd(), 1..9_000).and(write_out(pipe.as_fd(), 0..1)).unwrap();
+            write_out(file.as_fd(), 1..9_000).unwrap();
+            write_out(pipe.as_fd(), 0..1).unwrap();
         }
     }
 

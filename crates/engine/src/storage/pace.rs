@@ -22,8 +22,11 @@ const PIECE_BYTES_MIN: u64 = 256 << 10;
 /// A piece should take this many times as long as a quick WAL sync, so that its own latency costs little throughput.
 const SYNCS_PER_PIECE: u32 = 4;
 const PIECE_TIME_MIN: Duration = Duration::from_millis(2);
-/// The piece size, and the time of a quick sync, grow by at most one part in this many at a time.
+/// The time of a quick sync grows by at most one part in this many with each sync.
 const GROWTH_DIVISOR: u32 = 16;
+/// The least and the most by which one piece's duration changes the size of the next.
+const RESIZE_MIN: f64 = 0.5;
+const RESIZE_MAX: f64 = 1.5;
 
 /// Reads the monotonic clock.
 pub(crate) type Clock = Box<dyn Fn() -> Duration + Send + Sync>;
@@ -80,17 +83,25 @@ impl Pace {
             let (piece, began) = (take_first(&mut dirty.lock(), piece_bytes), (self.clock)());
             file.write_out(piece.clone())?;
             let duration = (self.clock)().saturating_sub(began);
-            if duration > piece_time {
-                let share = piece_time.div_duration_f64(duration).max(0.5);
-                self.piece_bytes.store(PIECE_BYTES_MIN.max((piece_bytes as f64 * share) as u64), Relaxed);
-            } else if turn.is_some() {
-                self.piece_bytes.store(piece_bytes + piece_bytes / u64::from(GROWTH_DIVISOR), Relaxed);
+            // A short piece that is on time says nothing about a full one.
+            if turn.is_some() || duration > piece_time {
+                self.resize(piece_bytes, piece_time, duration);
             }
             if turn.is_none() {
                 break;
             }
         }
         Ok(())
+    }
+
+    fn resize(&self, piece_bytes: u64, piece_time: Duration, duration: Duration) {
+        if piece_bytes == PIECE_BYTES_MIN && duration > piece_time {
+            // The volume's latency has risen. Until a small commit shows otherwise, no write is quicker than this one.
+            self.small_commits.lock().quick_sync = Some(duration);
+            return;
+        }
+        let factor = piece_time.div_duration_f64(duration).clamp(RESIZE_MIN, RESIZE_MAX);
+        self.piece_bytes.store(PIECE_BYTES_MIN.max((piece_bytes as f64 * factor) as u64), Relaxed);
     }
 }
 
@@ -206,6 +217,7 @@ mod tests {
     #[derive(Debug, Default)]
     struct Volume {
         bytes_per_second: AtomicU64,
+        extra_latency: Mutex<Duration>,
         now: Mutex<Duration>,
         pieces: Mutex<Vec<Range<u64>>>,
         syncs: AtomicU64,
@@ -217,8 +229,9 @@ mod tests {
             if rate == 0 {
                 return Err(Error::new("sync", Path::new("file"), std::io::ErrorKind::Other.into()));
             }
-            *self.now.lock() +=
-                LATENCY + Duration::from_secs_f64((range.end - range.start) as f64 / rate as f64);
+            *self.now.lock() += LATENCY
+                + *self.extra_latency.lock()
+                + Duration::from_secs_f64((range.end - range.start) as f64 / rate as f64);
             self.pieces.lock().push(range);
             Ok(())
         }
@@ -288,6 +301,16 @@ mod tests {
             let millis = 1000.0 * largest as f64 / (mebibytes_per_second * MIB) as f64;
             assert!((2.7..3.3).contains(&millis), "{millis} ms at {mebibytes_per_second} MiB/s");
         }
+    }
+
+    #[test]
+    fn pieces_grow_when_the_latency_rises_between_two_small_commits() {
+        let (volume, file) = start(1000 * MIB);
+        commit(&volume, &file);
+        sync(&volume, &file, 8 * MIB);
+        *volume.extra_latency.lock() = 40 * LATENCY;
+        let pieces = [8 * MIB; 3].map(|bytes| sync(&volume, &file, bytes).len());
+        assert!(pieces[0] < 16 && pieces[2] <= 2, "{pieces:?}");
     }
 
     #[test]

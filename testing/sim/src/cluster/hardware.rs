@@ -54,6 +54,8 @@ pub(crate) struct Hardware {
     pub(crate) cpu: CpuCost,
     /// The time of a read of a block or an index that is not in the page cache.
     pub(crate) read_latency: u64,
+    /// The time that a sync of a busy stream's blocks takes beyond other syncs.
+    pub(crate) block_sync_latency: u64,
     /// How far the wall clock is ahead of the true time.
     pub(crate) clock_offset: i64,
     /// When the disk has stored all writes so far.
@@ -66,6 +68,7 @@ impl Default for Hardware {
             disk: DiskSpeed::UNLIMITED,
             cpu: CpuCost::FREE,
             read_latency: 0,
+            block_sync_latency: 0,
             clock_offset: 0,
             written_at: 0,
         }

@@ -101,15 +101,24 @@ impl Host for SimHost {
     }
 
     fn spawn(&self, job: Job) {
-        let world = &mut *self.world.lock();
-        assert!(!world.planted.is(Plant::JobsPanic), "planted panic");
-        let begins_at = world.soon(world.conditions.job_delay).max(world.thread_time());
-        let time = world.hardware[self.server].synced_at(begins_at);
-        world.schedule(self.server, time, Event::Job(begins_at, job));
+        self.schedule_job(job, 0);
+    }
+
+    fn spawn_sync(&self, job: Job) {
+        let latency = self.world.lock().hardware[self.server].block_sync_latency;
+        self.schedule_job(job, latency);
     }
 }
 
 impl SimHost {
+    fn schedule_job(&self, job: Job, latency: u64) {
+        let world = &mut *self.world.lock();
+        assert!(!world.planted.is(Plant::JobsPanic), "planted panic");
+        let begins_at = world.soon(world.conditions.job_delay).max(world.thread_time()) + latency;
+        let time = world.hardware[self.server].synced_at(begins_at);
+        world.schedule(self.server, time, Event::Job(begins_at, job));
+    }
+
     /// Runs a task that began at `began`, and returns the time at which it ends.
     pub(super) fn time_task(&self, began: u64, task: impl FnOnce()) -> u64 {
         self.world.lock().begin_task(began);

@@ -225,15 +225,15 @@ impl Context {
     }
 
     /// Whether a file stream has to wait for syncs or checkpoints before it takes more messages. It has `pending` bytes
-    /// for its next entry. A stream with little in flight may exceed the shard's limit by a quarter, so that it does not
-    /// wait for the bulk data of others.
+    /// for its next entry. A stream with little in flight may exceed the shard's limit by half, which is more than
+    /// a busy one overshoots it in a turn.
     #[inline]
     pub(super) fn waits_for_disk(&self, group: GroupId, pending: u64) -> bool {
         let (unsynced, limit) = (self.wal.unsynced_bytes(), self.inflight_bytes_max);
         let is_small = || {
             self.raft.status(group).is_some_and(|own| own.inflight_bytes + pending < limit / SMALL_DIVISOR)
         };
-        unsynced > limit && (unsynced > limit + limit / 4 || !is_small())
+        unsynced > limit && (unsynced > limit + limit / 2 || !is_small())
             || self.jobs > 0 && self.shared.wal.is_overfull.load(Relaxed)
     }
 }

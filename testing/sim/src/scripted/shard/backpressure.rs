@@ -50,6 +50,21 @@ fn a_stream_with_slow_followers_does_not_delay_its_neighbours() {
 }
 
 #[test]
+fn a_small_commit_does_not_wait_for_the_blocks_of_a_busy_stream_on_its_shard() {
+    let mut bed = Testbed::with(1, 1, |config, _| {
+        (config.inflight_bytes_max, config.busy_bytes, config.shards) = (256 * KIB as u64, 16 * KIB, 1);
+    });
+    bed.create_stream("BULK", 1, json!({}));
+    bed.create_stream("QUIET", 1, json!({}));
+    bed.world().hardware[0].block_sync_latency = 500 * MILLISECOND;
+    let tickets = burst(&mut bed, "BULK", 64);
+    let waited = latency(&mut bed, "QUIET");
+    assert!(waited < 20 * MILLISECOND && sequences(&bed, &tickets).len() < 8, "{waited} ns");
+    bed.wait(tickets[63]);
+    assert_eq!(sequences(&bed, &tickets), Vec::from_iter(1..=64));
+}
+
+#[test]
 fn a_file_stream_on_a_slow_disk_does_not_delay_a_memory_stream() {
     let mut bed = cluster(1);
     bed.create_stream("FILE", 1, json!({}));

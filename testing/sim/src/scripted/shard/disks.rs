@@ -56,6 +56,19 @@ fn a_leader_leaves_a_very_slow_disk_after_five_syncs() {
 }
 
 #[test]
+fn a_leader_leaves_a_disk_on_which_a_sync_of_blocks_hangs_but_not_one_on_which_it_is_late() {
+    for (seconds, stays) in [(5, true), (60, false)] {
+        let mut bed = cluster();
+        bed.world().hardware[0].block_sync_latency = seconds * SECOND;
+        bed.publish(0, "S", MIB);
+        bed.run_for(20 * SECOND);
+        let ticket = bed.publish(1, "S", KIB);
+        assert!(bed.wait(ticket)["seq"].is_u64());
+        assert_eq!(bed.leader("S") == Some(0), stays);
+    }
+}
+
+#[test]
 fn a_leader_stays_through_a_short_stall_and_if_no_quorum_is_faster() {
     for (servers, seconds) in [(&[0][..], 3), (&[0, 1], 20), (&[0, 1, 2], 20)] {
         let mut bed = cluster();
