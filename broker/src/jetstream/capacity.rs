@@ -18,6 +18,8 @@ const MIB: u64 = 1 << 20;
 const SPACE_FALLBACK: u64 = 1 << 40;
 /// Memory that the default `max_memory_store` leaves to the rest of the server.
 const SERVER_MEMORY: u64 = 64 * MIB;
+/// The default of `max_buffered_msgs`, up to two shards.
+const BUFFERED_MESSAGES: usize = 100_000;
 /// WAL segments that the space above the storage limit is sized for.
 const HEADROOM_SEGMENTS: u64 = 16;
 /// The volume's size and the space that the store had on it: two little-endian u64.
@@ -179,9 +181,22 @@ fn allocated_bytes(path: &Path) -> u64 {
     entries(path).map(|entry| of_entry(&entry)).sum()
 }
 
+/// `max_buffered_msgs`. Streams start on the home shards, so by default those have room for a burst to all shards.
+pub(super) fn buffered_messages(options: &Options, shards: usize) -> usize {
+    let default = BUFFERED_MESSAGES * shards.max(engine::HOME_SHARDS) / engine::HOME_SHARDS;
+    options.max_buffered_messages.map_or(default, |count| count as usize)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn more_shards_queue_more_messages_unless_the_limit_is_set() {
+        let limits = |options| [1, 2, 8].map(|shards| buffered_messages(&options, shards));
+        assert_eq!(limits(Options::default()), [100_000, 100_000, 400_000]);
+        assert_eq!(limits(Options { max_buffered_messages: Some(7), ..Options::default() }), [7; 3]);
+    }
 
     const LARGE: Capacity = Capacity { memory: 64 << 30, space: 1 << 40, usable: 1 << 40 };
 

@@ -11,7 +11,7 @@ use store::disk::reserve::ReserveDisk;
 use store::wal;
 
 use super::backup::Backup;
-use super::capacity::{Capacity, route_window};
+use super::capacity::{Capacity, buffered_messages, route_window};
 use super::host::{BrokerHost, Frames};
 use super::store_dir::{DIRECTORY, StoreDir, StoreDirError, WAL_DIR, os_disk};
 use super::tunnel::TunnelDriver;
@@ -175,7 +175,7 @@ fn engine_config(
         sync: interval.map_or(SyncPolicy::BeforeAck, SyncPolicy::Every),
         sync_interval_text: interval.map(config::format_duration),
         shards,
-        buffered_messages_max: jetstream.max_buffered_messages as usize,
+        buffered_messages_max: buffered_messages(jetstream, shards),
         buffered_bytes_max: buffered_bytes(shards.min(engine::HOME_SHARDS)),
         buffered_bytes_total: buffered_bytes(shards).saturating_mul(shards),
         requests_max: jetstream.request_queue_limit.max(1) as usize,

@@ -25,7 +25,7 @@ fn short_forms_switch_it_on_and_off() {
     assert_eq!(block, JetStream { enabled: true, ..JetStream::default() });
     assert!(block.strict);
     assert_eq!((block.max_memory_store, block.max_file_store, block.sync), (None, None, SyncMode::Always));
-    assert_eq!((block.max_buffered_messages, block.max_buffered_bytes), (100_000, None));
+    assert_eq!((block.max_buffered_messages, block.max_buffered_bytes), (None, None));
     assert_eq!((block.request_queue_limit, block.info_queue_limit), (10_000, 10_000));
     assert_eq!((block.max_outstanding_catchup, block.max_working_memory), (None, None));
 }
@@ -65,7 +65,7 @@ fn every_key_of_the_block_is_decoded() {
         backup: None,
         max_outstanding_catchup: Some(32 << 20),
         max_buffered_bytes: Some(1 << 20),
-        max_buffered_messages: 7,
+        max_buffered_messages: Some(7),
         max_working_memory: Some(9_000_000),
         request_queue_limit: 8,
         info_queue_limit: 8,

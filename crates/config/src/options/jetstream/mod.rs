@@ -85,8 +85,8 @@ options! {
         key ["max_buffered_size"], RESTART, ["size", "1/8 of the memory, which the shards share; at most half of that and 128MB each"]
             => max_buffered_bytes: Option<u64>, read: positive_size, reported: "StreamMaxBufferedSize";
         /// Maximum queued publishes per shard.
-        key ["max_buffered_msgs"], RESTART, ["integer", "100000"]
-            => max_buffered_messages: u32 = 100_000, read: count, reported: "StreamMaxBufferedMsgs";
+        key ["max_buffered_msgs"], RESTART, ["integer", "100000, or 50000 times the shards if that is more"]
+            => max_buffered_messages: Option<u32>, read: count, reported: "StreamMaxBufferedMsgs";
         /// Memory for block caches, message ids, waiting pulls, open atomic batches and pending acks. At the
         /// limit, caches shrink, consumers deliver only as acks arrive, and new pulls are rejected. Each
         /// consumer keeps 16 pulls and 128 messages.
