@@ -5,11 +5,11 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-release=43e1cb7
+release=5fd58f9
 kubernetes=
 case ${1:-} in
-  --last) release=5fd58f9 ;;
-  --kubernetes) release=5fd58f9 kubernetes=1 ;;
+  --last) release=068e3bd ;;
+  --kubernetes) release=068e3bd kubernetes=1 ;;
 esac
 target=${XDG_CACHE_HOME:-$HOME/.cache}/myelin/releases/$release
 mkdir -p "$target"

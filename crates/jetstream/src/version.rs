@@ -142,6 +142,14 @@ features! {
         /// Counts of the jobs and dead letters that leave a stream without a consumer
         UnprocessedCounts,
     }
+    7: {
+        /// Schedules that an interest stream keeps without a consumer
+        KeptSchedules,
+        /// Dead letters that only a stream which checks them can confirm
+        CheckedLetters,
+        /// Backups that notice a second writer
+        BackupClaims,
+    }
 }
 
 /// The feature that a consumer option needs; `None` if the first release with replication has it.
@@ -159,7 +167,7 @@ impl ClusterVersion {
     /// The last version that becomes active as soon as all servers support it. Later ones need a finalization.
     pub const UNFINALIZED_MAX: Self = Self(3);
     /// The highest version that this release supports.
-    pub const LATEST: Self = Self(6);
+    pub const LATEST: Self = Self(7);
 
     /// Whether every server of this version has the feature.
     #[inline]
@@ -263,7 +271,7 @@ mod tests {
     const PAGE: &str = "../../docs/reference/releases.md";
     const HEADING: &str = "| Version | Features |\n|---|---|\n";
     /// Each released version with its number of features. A release adds its own.
-    const RELEASED: [(u8, usize); 4] = [(2, 2), (3, 14), (4, 11), (5, 14)];
+    const RELEASED: [(u8, usize); 5] = [(2, 2), (3, 14), (4, 11), (5, 14), (6, 4)];
 
     /// `UPDATE=1` rewrites the table.
     #[test]
@@ -304,7 +312,8 @@ mod tests {
             let feature = feature_of(extension);
             let is_released = |own: Feature| RELEASED.iter().any(|(version, _)| own.since().0 == *version);
             let is_new = |own: Feature| {
-                matches!(extension, Extension::OrderingKey | Extension::Deadline) || !is_released(own)
+                matches!(extension, Extension::OrderingKey | Extension::Deadline | Extension::FairnessKey)
+                    || !is_released(own)
             };
             assert!(
                 feature.is_some_and(is_new) && !taken.contains(&feature),

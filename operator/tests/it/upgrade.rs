@@ -106,7 +106,7 @@ async fn the_upgrade_of_an_old_store_is_held_and_then_finalized_on_request() {
     for (upgrade, state, version) in [
         (json!({ "hold": true, "finalizeAfter": "0s" }), "Held", 3),
         (json!({}), "Pending", 3),
-        (json!({ "finalizeAfter": "0s" }), "Finalized", 6),
+        (json!({ "finalizeAfter": "0s" }), "Finalized", 7),
     ] {
         let changes = json!({
             "jetstream": { "upgrade": upgrade }, "allowOverrides": true,
@@ -116,6 +116,6 @@ async fn the_upgrade_of_an_old_store_is_held_and_then_finalized_on_request() {
         let status =
             until(state, async || world.cluster("demo").await.status?.upgrade.filter(|it| it.state == state))
                 .await;
-        assert_eq!((status.cluster_version, status.supported_version), (version, 6));
+        assert_eq!((status.cluster_version, status.supported_version), (version, 7));
     }
 }

@@ -20,7 +20,7 @@ use super::myelin;
 use crate::jetstream::old_stores::unpack;
 
 /// The cluster version of this release.
-const LATEST: u8 = 6;
+const LATEST: u8 = 7;
 
 fn gateway(name: &str, lines: &str) -> String {
     format!("gateway {{ name: {name}, listen: \"127.0.0.1:%GATEWAY_PORT%\"\n{lines} }}")
