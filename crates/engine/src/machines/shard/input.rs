@@ -19,7 +19,7 @@ pub(super) fn handle(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId,
     if let Some(opening) = replicas.opening.get_mut(&group) {
         match input {
             StreamInput::Client(ClientInput::Publish(message))
-                if let Some(early) = &mut opening.publishes =>
+                if let Some(early) = &mut opening.early =>
             {
                 return early.push(&mut replicas.cx, message);
             }
@@ -30,7 +30,7 @@ pub(super) fn handle(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId,
             }
             StreamInput::Control(ControlInput::Assign(_)) => return opening.held.push(input),
             StreamInput::Control(ControlInput::Depart(_)) => {
-                opening.publishes.take().into_iter().for_each(|early| early.discard(&mut replicas.cx));
+                opening.early.take().into_iter().for_each(|early| early.discard(&mut replicas.cx));
                 return opening.held.push(input);
             }
             _ => {}

@@ -12,7 +12,7 @@ use store::stream::{CheckpointDone, Error as StoreError};
 use super::addressee::Addressee;
 use super::context::{Context, Phase};
 use super::reopens::Obstacles;
-use super::replica::{EarlyPublishes, Replica, Retry, Stage, Unopened};
+use super::replica::{EarlyInput, Replica, Retry, Stage, Unopened};
 use super::replicas::{Opening, Reopening, Replicas};
 use super::{catch_up, departures, space};
 use crate::base::wal_batch::Record;
@@ -51,22 +51,22 @@ fn open(replicas: &mut Replicas, mut assign: Box<Assign>, reopening: Option<Reop
         let loaded = load(&cx.shared, &mut assign);
         return finish_opening(replicas, *assign, loaded, reopening, &mut None);
     }
-    let (stream, publishes) = (Addressee::of(&assign.asset), EarlyPublishes::begin(cx, &assign));
+    let (stream, early) = (Addressee::of(&assign.asset), EarlyInput::begin(cx, &assign));
     let job = cx.job(group, move |shared| {
         let loaded = load(shared, &mut assign);
         JobResult::Opening(assign, loaded)
     });
     cx.shared.host.spawn_opening(job);
-    replicas.opening.insert(group, Opening { stream, held: Vec::new(), reopening, publishes });
+    replicas.opening.insert(group, Opening { stream, held: Vec::new(), reopening, early });
 }
 
-/// A replica that opens takes the `publishes`.
+/// A replica that opens takes the `early`.
 fn finish_opening(
     replicas: &mut Replicas,
     assign: Assign,
     loaded: std::thread::Result<Box<Loaded>>,
     reopening: Option<Reopening>,
-    publishes: &mut Option<Box<EarlyPublishes>>,
+    early: &mut Option<Box<EarlyInput>>,
 ) {
     let (cx, group) = (&mut replicas.cx, assign.asset.group);
     if reopening.is_some() {
@@ -74,7 +74,7 @@ fn finish_opening(
     }
     match loaded.and_then(|loaded| catch_unwind(AssertUnwindSafe(|| Replica::open(cx, &assign, *loaded)))) {
         Ok(Ok((mut replica, findings))) => {
-            publishes.take().into_iter().for_each(|early| replica.clients.adopt(early));
+            early.take().into_iter().for_each(|early| replica.clients.adopt(early));
             replicas.insert(replica);
             replicas.with(group, |replica, cx| replica.start(cx, &assign.log, findings));
         }
@@ -119,15 +119,15 @@ pub(super) fn job_done(replicas: &mut Replicas, group: GroupId, result: JobResul
     let dying = replicas.dying.remove(&group);
     match (result, dying.is_some()) {
         (JobResult::Opening(assign, loaded), _) => {
-            let opening = replicas.opening.remove(&group).map(|own| (own.held, own.reopening, own.publishes));
-            let (mut held, reopening, mut publishes) = opening.unwrap_or_default();
+            let opening = replicas.opening.remove(&group).map(|own| (own.held, own.reopening, own.early));
+            let (mut held, reopening, mut early) = opening.unwrap_or_default();
             if replicas.cx.phase == Phase::Running {
-                finish_opening(replicas, *assign, loaded, reopening, &mut publishes);
+                finish_opening(replicas, *assign, loaded, reopening, &mut early);
             } else {
                 // A stopping shard drops its input, and the next start opens the stream.
                 held.clear();
             }
-            publishes.into_iter().for_each(|early| early.discard(&mut replicas.cx));
+            early.into_iter().for_each(|early| early.discard(&mut replicas.cx));
             return held;
         }
         (JobResult::Checkpoint(result), false) => checkpoint_done(replicas, group, result),

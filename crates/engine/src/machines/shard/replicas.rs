@@ -15,7 +15,7 @@ use multiraft::GroupId;
 
 use super::addressee::Addressee;
 use super::context::Context;
-use super::replica::{EarlyPublishes, Replica};
+use super::replica::{EarlyInput, Replica};
 use crate::base::health::Fault;
 use crate::runtime::input::{Assign, ClientInput, StreamInput};
 use crate::storage::evidence::Evidence;
@@ -45,7 +45,7 @@ pub(super) struct Opening {
     /// Requests and changes of the catalogue that wait for the replica.
     pub(super) held: Vec<StreamInput>,
     pub(super) reopening: Option<Reopening>,
-    pub(super) publishes: Option<Box<EarlyPublishes>>,
+    pub(super) early: Option<Box<EarlyInput>>,
 }
 
 pub(super) struct Leaving {

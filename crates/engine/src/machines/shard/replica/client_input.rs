@@ -42,7 +42,7 @@ impl Replica {
     pub(super) fn dispatch(&mut self, cx: &mut Context, input: ClientInput) {
         let is_leading = self.local.stream.is_leading();
         match input {
-            ClientInput::Publish(message) if let Some(early) = self.clients.early_publishes() => {
+            ClientInput::Publish(message) if let Some(early) = self.clients.early_input() => {
                 early.push(cx, message)
             }
             ClientInput::Pull(_) | ClientInput::Ack(_) if !is_leading => {

@@ -42,7 +42,7 @@ use store::Timestamp;
 use crate::machines::shard::context::Context;
 use crate::runtime::input::Assign;
 use clients::{Clients, Subscriber};
-pub(super) use clients::{EARLY_MAX, EarlyPublishes};
+pub(super) use clients::{EARLY_MAX, EarlyInput};
 use durable_reports::DurableReports;
 use integrity::Integrity;
 pub(super) use integrity::serve_repair;

@@ -105,7 +105,7 @@ impl Replica {
         for input in early {
             self.handle(cx, input);
         }
-        self.clients.release_early_publishes(&self.local, cx);
+        self.clients.release_early_input(&self.local, cx);
     }
 
     /// Ends the stream's leadership. Commands in flight may still commit, so their publishers get no answer.

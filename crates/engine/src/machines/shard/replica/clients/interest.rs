@@ -89,7 +89,7 @@ pub(in crate::machines::shard) struct Subscriber<'a> {
     pub(super) stream: &'a Stream,
     pub(super) is_serving: bool,
     /// It is recovering, and queues its messages meanwhile.
-    pub(super) has_early_publishes: bool,
+    pub(super) has_early_input: bool,
     /// It finishes its work before a handover.
     pub(super) is_draining: bool,
     /// It takes pulls, acks and direct gets for its successor, and holds publishers.
@@ -120,7 +120,7 @@ impl Subscriber<'_> {
     fn update_inputs(&mut self, cx: &mut Context) {
         let (shared, outgoing, account) = (&cx.shared, &mut *cx.outgoing, self.account);
         let (config, is_serving) = (self.entry.config(), self.is_serving);
-        let takes_messages = is_serving || self.has_early_publishes;
+        let takes_messages = is_serving || self.has_early_input;
         let subjects = if takes_messages && !is_staged(&config) { &config.subjects[..] } else { &[] };
         let Interest { publishes, late_publishes, .. } = self.interest;
         if self.is_draining {

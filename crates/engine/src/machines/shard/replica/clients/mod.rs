@@ -1,7 +1,7 @@
 //! A replica's clients: its subscriptions, and the input and output that wait for it.
 
 mod backpressure;
-mod early_publishes;
+mod early_input;
 mod handover;
 mod interest;
 mod output;
@@ -23,7 +23,7 @@ use super::stage::Stage;
 use crate::base::message::Inbound;
 use crate::machines::shard::context::Context;
 use crate::runtime::input::{ClientInput, Respond};
-pub(in crate::machines::shard) use early_publishes::EarlyPublishes;
+pub(in crate::machines::shard) use early_input::EarlyInput;
 use handover::{Courier, Handover};
 use interest::Interest;
 pub(super) use interest::Subscriber;
@@ -42,7 +42,7 @@ pub(in crate::machines::shard) struct Clients {
     interest: Interest,
     requests: Requests,
     /// Present until a recovering stream serves, or turns out not to.
-    early_publishes: Option<Box<EarlyPublishes>>,
+    early_input: Option<Box<EarlyInput>>,
     /// The messages that a leader cannot propose yet, and the requests that came after them.
     backlog: Queue<ClientInput, 1>,
     /// Empty unless the stream leads.
@@ -92,19 +92,19 @@ impl Clients {
     }
 
     /// Takes over the subscriptions and messages from the time in which the stream's files were opened.
-    pub(crate) fn adopt(&mut self, mut early: Box<EarlyPublishes>) {
+    pub(crate) fn adopt(&mut self, mut early: Box<EarlyInput>) {
         self.interest.publishes = std::mem::take(&mut early.subscriptions);
-        self.early_publishes = Some(early);
+        self.early_input = Some(early);
     }
 
     #[inline]
-    pub(super) fn early_publishes(&mut self) -> Option<&mut EarlyPublishes> {
-        self.early_publishes.as_deref_mut()
+    pub(super) fn early_input(&mut self) -> Option<&mut EarlyInput> {
+        self.early_input.as_deref_mut()
     }
 
     /// Makes the early publishes the backlog of a stream that has just begun to serve.
-    pub(super) fn release_early_publishes(&mut self, local: &Local, cx: &mut Context) {
-        if let Some(early) = self.early_publishes.take().filter(|early| !early.queue.is_empty()) {
+    pub(super) fn release_early_input(&mut self, local: &Local, cx: &mut Context) {
+        if let Some(early) = self.early_input.take().filter(|early| !early.queue.is_empty()) {
             debug_assert!(self.backlog.is_empty(), "no message has passed the early ones");
             self.backlog = early.queue;
             cx.admission.waiting.push_back(local.group);
@@ -113,7 +113,7 @@ impl Clients {
 
     /// Refuses the input that waited for a stream that will not serve.
     pub(crate) fn refuse_early(&mut self, local: &Local, cx: &mut Context, error: &ApiError) {
-        if let Some(early) = self.early_publishes.take() {
+        if let Some(early) = self.early_input.take() {
             self.interest.publishes.clear(&mut *cx.outgoing, &local.account.name);
             early.discard(cx);
         }
@@ -149,7 +149,7 @@ impl Clients {
             (local.stage() == Stage::Following, is_reading_follower(local));
         Subscriber {
             is_serving: local.is_serving(),
-            has_early_publishes: self.early_publishes.is_some(),
+            has_early_input: self.early_input.is_some(),
             is_draining: matches!(local.stage(), Stage::Draining { .. }),
             is_relaying: self.takes_input_for_successor(local, cx),
             is_standby: is_following

@@ -18,7 +18,7 @@ use crate::machines::shard::context::Context;
 use crate::runtime::handlers::{PublishHandler, Subscriptions};
 use crate::runtime::input::{Assign, ClientInput};
 
-pub(in crate::machines::shard) struct EarlyPublishes {
+pub(in crate::machines::shard) struct EarlyInput {
     stream: Addressee,
     entry: Arc<StreamEntry>,
     /// The replica takes these over when it is open.
@@ -26,7 +26,7 @@ pub(in crate::machines::shard) struct EarlyPublishes {
     pub(super) queue: Queue<ClientInput, 1>,
 }
 
-impl EarlyPublishes {
+impl EarlyInput {
     /// Subscribes to the stream's subjects, unless it is not going to serve or has to win an election first.
     pub(crate) fn begin(cx: &mut Context, assign: &Assign) -> Option<Box<Self>> {
         let Assign { account, entry, asset, is_recovering, .. } = assign;
