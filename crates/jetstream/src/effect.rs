@@ -34,6 +34,8 @@ const SHARED_ENTRY_BYTES: usize = 64 << 10;
 pub enum Effect {
     /// Publish into the stream's account: acknowledgements, statuses, heartbeats, republished messages.
     Send(Send),
+    /// Publish the answer to a direct get, or a part of it. The driver first makes sure that it is current.
+    GetAnswer(Send),
     /// Hand a stored message to a consumer's client.
     Deliver(Deliver),
     /// Answer a request.
@@ -76,7 +78,7 @@ impl Effect {
     pub fn size(&self) -> usize {
         size_of::<Self>()
             + match self {
-                Self::Send(send) => send.headers.len() + send.payload.len(),
+                Self::Send(send) | Self::GetAnswer(send) => send.headers.len() + send.payload.len(),
                 Self::Deliver(deliver) => deliver.headers.len() + deliver.payload.len(),
                 Self::Reply(_, Ok(response)) => response.size(),
                 _ => 0,

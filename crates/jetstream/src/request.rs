@@ -102,7 +102,7 @@ pub enum Request {
     },
     /// `STREAM.MSG.GET`.
     GetMessage(Box<MsgGet>),
-    /// `DIRECT.GET`: answered by `Effect::Send` to the reply subject, never by `Reply`. The form with a subject becomes `last_by_subj`.
+    /// `DIRECT.GET`: answered by `Effect::GetAnswer` to the reply subject, never by `Reply`. The form with a subject becomes `last_by_subj`.
     DirectGet {
         /// The subject that receives the messages.
         reply: Bytes,

@@ -11,11 +11,13 @@ use super::metadata::Metadata;
 const PREFIX: &str = "myelin.dev/";
 /// Which replicas of a stream answer direct gets.
 pub const DIRECT_GETS: &str = "myelin.dev/direct-gets";
+/// The sequence up to which lost messages no longer keep gets from returning older values.
+pub const ACCEPTED_LOSS: &str = "myelin.dev/accepted-loss";
 /// The kinds of problems that are only infos for a stream or consumer, separated by commas.
 pub const INTENDED_PROBLEMS: &str = "myelin.dev/intended-problems";
 
 /// The options of a stream.
-pub const OF_STREAM: [&str; 2] = [DIRECT_GETS, INTENDED_PROBLEMS];
+pub const OF_STREAM: [&str; 3] = [DIRECT_GETS, INTENDED_PROBLEMS, ACCEPTED_LOSS];
 /// The operator's mark on the stream or consumer of a resource.
 const OWNER: &str = "myelin.dev/owner";
 /// The keys that the operator and `myelin migrate` write.

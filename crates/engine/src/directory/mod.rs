@@ -65,6 +65,8 @@ pub struct StreamEntry {
     pub(crate) is_local: AtomicBool,
     /// Whether the local replica takes part in its group, and so learns about new leaders.
     pub(crate) is_running: AtomicBool,
+    /// The only replica is here and still recovering, and keeps its clients' input meanwhile.
+    pub(crate) is_opening: AtomicBool,
     /// It is a current mirror that answers direct gets for its origin.
     pub(crate) answers_for_origin: AtomicBool,
     /// So many messages wait at its local leader that publishers should slow down.
@@ -81,6 +83,10 @@ impl StreamEntry {
     /// Whether this server has a replica.
     pub fn is_local(&self) -> bool {
         self.is_local.load(Acquire)
+    }
+
+    pub(crate) fn is_opening(&self) -> bool {
+        self.is_opening.load(Acquire)
     }
 
     pub(crate) fn leader(&self) -> Option<NodeId> {
@@ -232,6 +238,7 @@ impl AccountEntry {
             tenure: AtomicU32::new(0),
             is_local: is_local.into(),
             is_running: is_local.into(),
+            is_opening: false.into(),
             answers_for_origin: false.into(),
             is_congested: false.into(),
             dead_letter_subjects: Arc::clone(&self.dead_letter_subjects),

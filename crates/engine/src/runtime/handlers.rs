@@ -12,7 +12,9 @@ use protocol::peer::server_reply;
 
 use crate::base::host::{Handler, Outgoing, Preview, PreviewReply, Subscription};
 use crate::base::message::{Ack, Inbound, Message};
+use crate::catalogue::Asset;
 use crate::directory::{AccountEntry, StreamEntry};
+use crate::peer::cluster::ClusterView;
 use crate::peer::request::{ApiRequest, Itinerary};
 use crate::runtime::input::{ClientInput, ShardInput};
 use crate::runtime::shards::Shards;
@@ -44,6 +46,27 @@ pub(crate) fn api_prefixes(shared: &Shared) -> impl Iterator<Item = String> {
 
 pub(crate) fn takes_acks(config: &ConsumerConfig) -> bool {
     matches!(config.ack_policy, AckPolicy::All | AckPolicy::Explicit)
+}
+
+/// The number of the stream's consumer with this name, if it takes acks.
+fn acknowledged_consumer(stream: &StreamEntry, name: &str) -> Option<u64> {
+    Some(stream.consumers.read().get(name).filter(|known| takes_acks(&known.config))?.number)
+}
+
+/// Turns a [`ClientInput::EarlyAck`] into an ack, now that the consumers are known.
+pub(crate) fn resolve_ack(stream: &StreamEntry, message: &mut Inbound) -> Option<Ack> {
+    let AckSubject { consumer, tokens, .. } = AckSubject::parse(&message.subject)?;
+    let (consumer, tokens) = (acknowledged_consumer(stream, consumer)?, tokens?);
+    Some(Ack { consumer, tokens, reply: message.reply.take().into(), body: message.payload.clone() })
+}
+
+/// Whether a stream can answer direct gets in this cluster, so that its mirrors need not. That takes a majority.
+pub(crate) fn answers_direct_gets(origin: &Asset, view: &ClusterView) -> bool {
+    let replicas = &origin.assignment.replicas;
+    let online = replicas.iter().filter(|id| view.is_online(id.node())).count();
+    origin.config.allow_direct
+        && view.cluster_of_stream(&origin.assignment) == view.name
+        && 2 * online > replicas.len()
 }
 
 /// A set of subscriptions that is updated by comparing it with the wanted subjects.
@@ -254,8 +277,10 @@ impl ApiHandler {
     fn ack(&self, message: &Message<'_>) -> Option<()> {
         let AckSubject { stream, consumer, tokens } = AckSubject::parse(message.subject)?;
         let stream = self.account.stream(stream.as_bytes())?;
-        let consumer =
-            stream.consumers.read().get(consumer).filter(|known| takes_acks(&known.config))?.number;
+        if stream.is_opening() {
+            return self.pass_reserved(stream.group, message, ClientInput::EarlyAck);
+        }
+        let consumer = acknowledged_consumer(&stream, consumer)?;
         if let Some(tokens) = tokens {
             let copy = || {
                 ShardInput::Stream(
@@ -271,7 +296,9 @@ impl ApiHandler {
     fn pull(&self, names: &[u8], message: &Message<'_>) -> Option<()> {
         let (stream, consumer) = std::str::from_utf8(names).ok()?.split_once('.')?;
         let stream = self.account.stream(stream.as_bytes())?;
-        stream.consumers.read().get(consumer)?;
+        if !stream.is_opening() {
+            stream.consumers.read().get(consumer)?;
+        }
         self.pass_reserved(stream.group, message, ClientInput::Pull)
     }
 
@@ -279,8 +306,11 @@ impl ApiHandler {
         let name = subject::tokens(rest).next()?;
         let own = self.account.stream(name).filter(|stream| stream.asset.load().config.allow_direct);
         let stream = match own.filter(|stream| stream.is_local()) {
-            // With this option, a replica without a leader would refuse the get.
-            Some(own) if own.leader().is_none() && own.config().has_replica_reads() => {
+            Some(own)
+                if own.leader().is_none()
+                    && self.shared.config.clustered
+                    && !answers_direct_gets(&own.asset.load(), &self.shared.cluster.load()) =>
+            {
                 self.account.mirror_of(name).unwrap_or(own)
             }
             Some(own) => own,

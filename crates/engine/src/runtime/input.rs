@@ -124,6 +124,8 @@ pub(crate) enum ClientInput {
     Refuse(Bytes),
     Pull(Inbound),
     Ack(Ack),
+    /// An ack for a stream that is opening, whose consumers are not known yet.
+    EarlyAck(Inbound),
     FlowControl(Inbound),
     DirectGet(Inbound),
     /// A message for the numbered subscription of a mirror or source.
@@ -257,6 +259,7 @@ impl Weighted for ClientInput {
         match self {
             Self::Publish(message)
             | Self::Pull(message)
+            | Self::EarlyAck(message)
             | Self::FlowControl(message)
             | Self::DirectGet(message)
             | Self::Sourced(_, message) => message.size(),

@@ -155,7 +155,11 @@ impl Stream {
         }
         match self.state.salvage(&mut Env { outside, effects }, entries, newest) {
             Ok(lost) => {
-                lost.into_iter().for_each(|sequences| self.health.note_lost(Some(sequences), u64::MAX))
+                for sequences in lost {
+                    let subjects = self.state.store.lost_subjects_mut();
+                    subjects.into_iter().for_each(|subjects| subjects.note_unapplied(*sequences.end()));
+                    self.health.note_lost(Some(sequences), u64::MAX);
+                }
             }
             Err(error) => return self.fail(effects, &error),
         }

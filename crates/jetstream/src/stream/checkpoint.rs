@@ -3,6 +3,7 @@
 use store::stream::{CheckpointDone, CheckpointJob, Error as StoreError, Items, OpenPart};
 
 use super::Stream;
+use super::item::Item;
 use crate::version::ClusterVersion;
 
 /// Names the durable state that covers a stream's log. The WAL stores it as a number.
@@ -66,7 +67,7 @@ impl Stream {
                 reason: "this replica lost data and must be rebuilt".to_owned(),
             });
         }
-        let loss = self.health.last_loss.take_change(self.state.applied);
+        let loss = self.health.last_loss.take_change(self.state.applied, &*self.state.store);
         self.state.checkpoint(self.transfer.take_change().into_iter().chain(loss).collect(), supported)
     }
 
@@ -77,6 +78,9 @@ impl Stream {
 
     /// All checkpoint items of the committed state. With the same messages, `new` rebuilds the stream from them.
     pub fn items(&self) -> Items {
-        self.state.items()
+        let mut items = self.state.items();
+        let loss = self.health.last_loss.export(self.state.applied, &*self.state.store);
+        items.extend(loss.map(|loss| (Item::Loss.name(), loss)));
+        items
     }
 }

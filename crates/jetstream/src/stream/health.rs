@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use api::jetstream::stream::LostMessages;
+use bytes::Bytes;
 use store::disk::Failure;
-use store::stream::Items;
+use store::stream::{Items, StreamStore};
 
 use super::item::{Change, Item};
 use crate::outside::Outside;
@@ -30,7 +31,8 @@ pub(super) struct Health {
 }
 
 /// The checkpoint item `loss`: the log index of the first checkpoint after messages were last found lost. Afterwards they
-/// count as deleted, so only this tells a later run that the backup may have more than the stream.
+/// count as deleted, so only this tells a later run that the backup may have more than the stream. The store's
+/// `LostSubjects` follow the index.
 #[derive(Debug, Default)]
 pub(super) struct LastLoss {
     index: Option<u64>,
@@ -48,10 +50,23 @@ enum Stage {
 }
 
 impl LastLoss {
-    pub(super) fn restore(items: &Items) -> Self {
-        let index =
-            Item::Loss.find(items).and_then(|item| item.first_chunk().copied()).map(u64::from_le_bytes);
-        Self { index, stage: Stage::Saved }
+    /// Reads the item, and returns its subjects to the store.
+    pub(super) fn restore(items: &Items, store: &mut dyn StreamStore) -> Self {
+        let item = Item::Loss.find(items).and_then(|item| item.split_first_chunk());
+        if let Some(((_, subjects @ [_, ..]), lost)) = item.zip(store.lost_subjects_mut())
+            && lost.merge(subjects).is_err()
+        {
+            // Any of the stored messages may have been replaced.
+            let last = store.state().last_sequence;
+            store.lost_subjects_mut().into_iter().for_each(|lost| lost.note_unapplied(last));
+        }
+        Self { index: item.map(|(index, _)| u64::from_le_bytes(*index)), stage: Stage::Saved }
+    }
+
+    /// The item for another replica, which must not return older values either. `None` without lost subjects.
+    pub(super) fn export(&self, applied: u64, store: &dyn StreamStore) -> Option<Bytes> {
+        store.lost_subjects().filter(|lost| !lost.is_empty())?;
+        Some(encode_loss(self.index.unwrap_or(applied), store))
     }
 
     pub(super) const fn index(&self) -> Option<u64> {
@@ -68,12 +83,18 @@ impl LastLoss {
     }
 
     /// The item for a checkpoint at this log index, if it is due.
-    pub(super) fn take_change(&mut self, index: u64) -> Option<Change> {
+    pub(super) fn take_change(&mut self, index: u64, store: &dyn StreamStore) -> Option<Change> {
         (self.stage == Stage::Due).then(|| {
             *self = Self { index: Some(index), stage: Stage::Saved };
-            (Item::Loss, Some(index.to_le_bytes().to_vec().into()))
+            (Item::Loss, Some(encode_loss(index, store)))
         })
     }
+}
+
+fn encode_loss(index: u64, store: &dyn StreamStore) -> Bytes {
+    let mut item = index.to_le_bytes().to_vec();
+    store.lost_subjects().into_iter().filter(|lost| !lost.is_empty()).for_each(|lost| lost.encode(&mut item));
+    item.into()
 }
 
 impl Health {

@@ -118,12 +118,15 @@ impl Stream {
         pull: Incoming<'_>,
     ) {
         let Some(reply) = pull.reply else { return };
-        if self.state.rules.is_staged {
-            return direct::send_status(effects, reply.clone(), direct::OFFLINE);
-        }
-        let Some(id) = self.consumer_number(consumer) else {
-            let (subject, headers) = (reply.clone(), Bytes::from_static(CONSUMER_DELETED));
-            return effects.push(Effect::Send(Send { subject, reply: None, headers, payload: Bytes::new() }));
+        let is_staged = self.state.rules.is_staged;
+        let Some(id) = self.consumer_number(consumer).filter(|_| !is_staged) else {
+            let headers = if is_staged {
+                direct::status(direct::OFFLINE)
+            } else {
+                Bytes::from_static(CONSUMER_DELETED)
+            };
+            let status = Send { subject: reply.clone(), reply: None, headers, payload: Bytes::new() };
+            return effects.push(Effect::Send(status));
         };
         self.context(outside, effects).call_consumer(id, |consumer, ctx| {
             consumer.on_leader(|leader| leader.handle_pull(ctx, reply, pull.headers, pull.payload))

@@ -99,7 +99,7 @@ impl Stream {
         };
         let restored = stream.state.restore(&recovered);
         stream.transfer.tolerate_damage(restored)?;
-        stream.health.last_loss = LastLoss::restore(&recovered.items);
+        stream.health.last_loss = LastLoss::restore(&recovered.items, &mut *stream.state.store);
         for damage in &recovered.damage {
             stream.health.note_lost(damage.sequences.clone(), stream.state().last_sequence);
         }

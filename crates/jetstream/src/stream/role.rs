@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use api::error::jetstream::ErrorCode;
 use bytes::Bytes;
 use store::Timestamp;
 
@@ -130,6 +131,11 @@ impl Stream {
         if let Some(leader) = self.leader.take() {
             self.source_ids = leader.stop(&mut self.context(outside, effects));
         }
+    }
+
+    /// Ends the unfinished gets of a leader that could not confirm its leadership.
+    pub fn refuse_gets(&mut self, effects: &mut Effects) {
+        self.gets.refuse(effects, &ErrorCode::CLUSTER_NOT_LEADER.into());
     }
 
     /// Ends waiting pull requests because the server is shutting down.

@@ -12,6 +12,7 @@
 
 mod file;
 mod lookahead;
+mod lost_subjects;
 mod memory;
 mod meter;
 mod plan;
@@ -38,6 +39,7 @@ pub use file::{
     SharedDirSync, Space, WriteBack, WrittenAhead, has_returned_block,
 };
 pub use lookahead::Lookahead;
+pub use lost_subjects::LostSubjects;
 pub use memory::MemoryStore;
 pub use meter::Meter;
 pub use snapshot::{Integrity, Pass, ReplicaStore, Snapshot};
@@ -317,6 +319,12 @@ pub enum Error {
     /// The snapshot can no longer be read.
     #[error("the snapshot was cancelled because a message was erased or the stream was closed")]
     Cancelled,
+    /// The answer to a read would depend on a message that damage has taken.
+    #[error("{reason}")]
+    Lost {
+        /// The message, and the remedy.
+        reason: String,
+    },
     /// An earlier failure made the state on disk unknown.
     #[error("the store refuses changes after an earlier failure: {reason}")]
     Failed {
@@ -590,4 +598,14 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
 
     /// Returns the damage that reads have found since the last call.
     fn take_damage(&mut self) -> Vec<Damage>;
+
+    /// The subjects of the messages that damage has taken. `None` if the store cannot be damaged.
+    fn lost_subjects(&self) -> Option<&LostSubjects> {
+        None
+    }
+
+    /// The same, for the owner to add the losses of earlier runs, or to forget them.
+    fn lost_subjects_mut(&mut self) -> Option<&mut LostSubjects> {
+        None
+    }
 }

@@ -231,6 +231,7 @@ pub(crate) const CLUSTER: [(&str, Case); 18] = [
     ("r3-fetch", r3(JetStream::Fetch)),
     ("r3-work-queue", r3(JetStream::WorkQueue)),
     ("r3-kv-put-256", r3(JetStream::KvPut { window: 256 })),
+    ("r3-kv-get-1", r3(JetStream::KvGet { window: 1 })),
     ("r3-kv-get-256", r3(JetStream::KvGet { window: 256 })),
     ("r3-consumers-100", r3(JetStream::FetchMany { consumers: 100 })),
     ("r3-leader-killed", Case::Replicated(Replicated::LeaderKilled)),

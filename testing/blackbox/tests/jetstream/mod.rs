@@ -47,6 +47,7 @@ mod jobs;
 mod large_upgrade;
 mod lifecycle;
 mod limits;
+mod lost_values;
 mod messages;
 mod numbers;
 pub(crate) mod old_stores;

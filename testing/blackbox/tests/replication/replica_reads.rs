@@ -71,7 +71,7 @@ async fn followers_take_direct_gets_while_the_option_is_set() {
 }
 
 #[tokio::test]
-async fn a_follower_that_is_cut_off_takes_no_direct_gets_until_it_returns() {
+async fn a_follower_that_is_cut_off_returns_old_values_only_with_the_option() {
     let cluster = start().await;
     cluster.api(0, "STREAM.CREATE.S", &config("replicas")).await;
     cluster.move_leader("S", 0).await;
@@ -80,6 +80,17 @@ async fn a_follower_that_is_cut_off_takes_no_direct_gets_until_it_returns() {
     await_value(&cluster[2], 7).await;
     cluster.isolate(2);
     put(&cluster[0], 8).await;
+    cluster[2].await_json("/routez", "it has no routes", |routez| routez["num_routes"] == 0).await;
+    await_value(&cluster[2], 7).await;
+    cluster.heal();
+    await_value(&cluster[2], 8).await;
+    await_readers(&cluster, 3).await;
+
+    cluster.api(0, "STREAM.UPDATE.S", &config("leader")).await;
+    cluster.move_leader("S", 0).await;
+    await_readers(&cluster, 1).await;
+    cluster.isolate(2);
+    put(&cluster[0], 9).await;
     recovers("the get has no responders", async || {
         let mut wire = Wire::login(cluster[2].client_addr(), None).await.unwrap();
         wire.publish(GET, "get", "", "").await.unwrap();
@@ -88,8 +99,7 @@ async fn a_follower_that_is_cut_off_takes_no_direct_gets_until_it_returns() {
     })
     .await;
     cluster.heal();
-    await_value(&cluster[2], 8).await;
-    await_readers(&cluster, 3).await;
+    await_value(&cluster[2], 9).await;
 }
 
 #[tokio::test]

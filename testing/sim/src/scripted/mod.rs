@@ -16,6 +16,7 @@ mod memory;
 mod meta;
 mod mirrors;
 mod open_blocks;
+mod opening;
 mod ordering;
 mod rebalancing;
 mod replay;

@@ -1,10 +1,11 @@
-//! Direct gets on followers. The links are slow, so the latency of a get shows whether the client's server answered.
+//! Direct gets on replicated streams. The links are slow, so the latency of a get shows whether the client's server
+//! answered by itself.
 
 use std::sync::atomic::Ordering::Relaxed;
 
 use serde_json::{Value, json};
 
-use super::testbed::{KIB, Testbed};
+use super::testbed::{Answer, KIB, Testbed};
 use crate::cluster::{DiskSpeed, LinkSpeed, Outage, server_name};
 use crate::message::{ACCOUNT, Message};
 use crate::time::{MILLISECOND, SECOND};
@@ -45,13 +46,10 @@ fn get(bed: &mut Testbed, via: usize) -> Option<(u64, bool)> {
 }
 
 #[test]
-fn followers_answer_only_with_the_option() {
+fn gets_need_no_round_trip_only_with_the_option() {
     for (metadata, is_local) in [(json!({}), false), (option(), true)] {
         let mut bed = stream(metadata);
-        assert_eq!(
-            [0, 1, 2].map(|via| get(&mut bed, via)),
-            [true, is_local, is_local].map(|own| Some((1, own)))
-        );
+        assert_eq!([0, 1, 2].map(|via| get(&mut bed, via)), [Some((1, is_local)); 3]);
     }
 }
 
@@ -80,19 +78,83 @@ fn a_follower_with_a_slow_disk_returns_no_old_value() {
     assert_eq!(get(&mut bed, 2).map(|(value, _)| value), Some(3));
 }
 
+fn cut_off(bed: &mut Testbed, server: usize, outage: Outage) {
+    for other in (0..3).filter(|other| *other != server) {
+        bed.world().break_link(server, other, outage);
+        bed.world().break_link(other, server, outage);
+    }
+}
+
 #[test]
-fn a_follower_that_is_cut_off_stops_answering() {
-    for outage in [Outage::Silent, Outage::Closed] {
-        let mut bed = stream(option());
-        for (from, to) in [(0, 2), (2, 0), (1, 2), (2, 1)] {
-            bed.world().break_link(from, to, outage);
+fn a_follower_that_is_cut_off_answers_only_with_the_option() {
+    for (metadata, found) in [(json!({}), None), (option(), Some((1, true)))] {
+        for outage in [Outage::Silent, Outage::Closed] {
+            let mut bed = stream(metadata.clone());
+            cut_off(&mut bed, 2, outage);
+            put(&mut bed, "2");
+            bed.run_for(3 * SECOND);
+            assert!((0..20).all(|_| get(&mut bed, 2) == found), "{metadata}");
+            bed.world().repair_links();
+            assert!(bed.run_until(10 * SECOND, |bed| get(bed, 2).is_some_and(|found| found.0 == 2)));
         }
+    }
+}
+
+#[test]
+fn a_leader_that_was_deposed_during_a_pause_refuses_gets() {
+    let mut bed = stream(json!({}));
+    let until = bed.now() + 8 * SECOND;
+    bed.cluster.servers[0].process.as_mut().unwrap().shards_blocked_until = until;
+    cut_off(&mut bed, 0, Outage::Silent);
+    let is_stored = |bed: &mut Testbed| {
+        let ticket = bed.send(1, ACCOUNT, Message::new("S.key", "2"));
+        bed.run_for(10 * LATENCY);
+        bed.acked(ticket).is_some()
+    };
+    assert!(bed.run_until(7 * SECOND, is_stored) && bed.now() < until);
+    let gets = [json!({"last_by_subj": "S.key"}), json!({"multi_last": ["S.key"]}), json!({"seq": 2})];
+    let tickets = gets.map(|get| bed.send_api(0, ACCOUNT, "DIRECT.GET.S", get));
+    bed.run_for(20 * SECOND);
+    for answers in tickets.map(|ticket| bed.answers(ticket)) {
+        let is_refusal = |answer: &Answer| answer.message.headers.starts_with("NATS/1.0 503");
+        assert!(!answers.is_empty() && answers.iter().all(is_refusal), "{answers:?}");
+    }
+}
+
+#[test]
+fn gets_share_their_quorum_checks_and_keep_their_place_among_puts() {
+    let mut bed = stream(json!({}));
+    let (before, mut tickets) = (bed.world().carried(0, 1), Vec::new());
+    for _ in 0..1000 {
+        tickets.push(bed.send_api(0, ACCOUNT, "DIRECT.GET.S.S.key", ""));
+        bed.run_for(MILLISECOND / 10);
+    }
+    bed.run_for(10 * LATENCY);
+    // A heartbeat takes at least ten bytes.
+    assert!(bed.world().carried(0, 1) - before < 5000);
+    for answers in tickets.into_iter().map(|ticket| bed.answers(ticket)) {
+        assert!(
+            answers.len() == 1 && answers[0].json() == 1 && answers[0].latency < 5 * LATENCY,
+            "{answers:?}"
+        );
+    }
+    let first = bed.send_api(0, ACCOUNT, "DIRECT.GET.S.S.key", "");
+    bed.run_for(MILLISECOND);
+    bed.send(0, ACCOUNT, Message::new("S.key", "2"));
+    bed.run_for(MILLISECOND);
+    let second = bed.send_api(0, ACCOUNT, "DIRECT.GET.S.S.key", "");
+    assert_eq!([first, second].map(|ticket| bed.wait(ticket)), [1, 2]);
+}
+
+#[test]
+fn the_last_replica_returns_a_put_from_just_before_the_crash_only_with_the_option() {
+    for (metadata, found) in [(json!({}), None), (option(), Some((2, true)))] {
+        let mut bed = stream(metadata);
         put(&mut bed, "2");
-        bed.run_for(3 * SECOND);
-        assert!((0..20).all(|_| get(&mut bed, 2).is_none()));
-        bed.world().repair_links();
-        assert!(bed.run_until(10 * SECOND, |bed| get(bed, 2).inspect(|found| assert_eq!(found.0, 2))
-            == Some((2, true))));
+        bed.run_for(2 * LATENCY);
+        (0..2).for_each(|server| bed.kill(server));
+        bed.run_for(5 * SECOND);
+        assert_eq!(get(&mut bed, 2), found);
     }
 }
 

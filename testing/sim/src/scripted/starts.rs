@@ -95,12 +95,8 @@ fn requests_for_a_stream_that_stays_unopened_fail_in_time() {
     bed.world().conditions.job_delay = 2 * SECOND;
     bed.start(0);
     let (_, stream) = bed.engine(0).health().find_recovering(|_, _| true).unwrap();
-    let get = bed.send_api(0, ACCOUNT, &format!("DIRECT.GET.{stream}.key"), "");
-    bed.wait(get);
-    assert_eq!(bed.answers(get)[0].message.headers.trim(), "NATS/1.0 503 Stream Offline");
-
     // The shard has to take the opened files, so this keeps the stream unopened.
-    let until = bed.now() + 5 * SECOND;
+    let until = bed.now() + 12 * SECOND;
     bed.cluster.servers[0].process.as_mut().unwrap().shards_blocked_until = until;
     let paths = [
         "CONSUMER.INFO.*.C",
@@ -111,9 +107,10 @@ fn requests_for_a_stream_that_stays_unopened_fail_in_time() {
     ];
     let mut tickets = Vec::from(paths.map(|path| bed.send_api(0, ACCOUNT, &path.replace('*', &stream), "")));
     tickets.push(bed.send_api(0, ACCOUNT, &format!("CONSUMER.CREATE.{stream}.C"), consumer(&stream)));
+    bed.run_for(9 * SECOND);
     for ticket in tickets {
         assert_eq!(bed.wait(ticket)["error"]["err_code"], 10_008, "{ticket:?}");
-        assert!((5 * SECOND / 2..3 * SECOND).contains(&bed.answers(ticket)[0].latency), "{ticket:?}");
+        assert!((19 * SECOND / 2..10 * SECOND).contains(&bed.answers(ticket)[0].latency), "{ticket:?}");
     }
     bed.run_for(5 * SECOND);
     assert_eq!(bed.api(0, ACCOUNT, &format!("CONSUMER.INFO.{stream}.C"), "")["name"], "C");

@@ -5,6 +5,7 @@ use jetstream::consumer::AckSubject;
 use serde_json::Value;
 
 use super::clients::{Clients, Delivery, Request};
+use super::configs::COPY;
 use crate::history::{ConsumerKind, operation_of};
 use crate::message::{DEAD_LETTERS, INBOX, Message, text};
 use crate::rule::{Checked, ensure, violation};
@@ -35,6 +36,10 @@ impl Clients {
                 return self.neighbour.as_mut().map_or(Ok(()), |own| own.receive_job(message));
             }
             Request::DirectGet => return self.receive_direct_get(operation, &stream, &message),
+            Request::DirectRead { key, floor } => {
+                self.receive_direct_get(operation, &stream, &message)?;
+                return self.receive_direct_read(&stream, &key, floor, &message);
+            }
             // Headers carry an error status.
             Request::Ack { .. } | Request::Term { .. } if !message.headers.is_empty() => {}
             Request::Ack { consumer, sequence } => {
@@ -83,6 +88,7 @@ impl Clients {
                 stream.config = stream.update.take().unwrap_or_else(|| stream.config.clone())
             }
             Request::DirectGet
+            | Request::DirectRead { .. }
             | Request::Job(_)
             | Request::PullJobs
             | Request::Pull { .. }
@@ -125,6 +131,17 @@ impl Clients {
             sequence.parse().map_err(|error| violation!(Content, "answer {operation}: {error}"))?;
         self.direct_gets += 1;
         self.stream(stream).check_message(sequence, subject, &text(&message.body))
+    }
+
+    /// The answer of the bucket's mirror may be outdated. A status does not say which of the two has sent it.
+    fn receive_direct_read(&mut self, stream: &str, key: &str, floor: u64, message: &Message) -> Checked {
+        let has_mirror = self.streams.get(COPY).is_some_and(|copy| copy.config.mirror.is_some());
+        let revision = match message.header("Nats-Stream") {
+            Some(name) if name == stream => message.header("Nats-Sequence").and_then(|own| own.parse().ok()),
+            None if !has_mirror && message.headers.starts_with("NATS/1.0 404") => Some(0),
+            _ => None,
+        };
+        revision.map_or(Ok(()), |revision| self.stream(stream).observed_revision(key, floor, revision))
     }
 
     fn receive_delivery(&mut self, pull: u64, stream: String, consumer: String, message: Message) -> Checked {

@@ -24,7 +24,12 @@ pub(super) enum Request {
         key: String,
         floor: u64,
     },
-    /// Any replica may answer, so the message may be outdated.
+    /// A [`Self::Read`] by a direct get.
+    DirectRead {
+        key: String,
+        floor: u64,
+    },
+    /// A direct get whose answer only has to be a message of the stream.
     DirectGet,
     Pull {
         consumer: String,
@@ -213,7 +218,8 @@ impl Clients {
         });
         let mut excuses = 0..dropped;
         open.find(|(_, (_, request))| {
-            !matches!(request, Request::Read { .. } | Request::DirectGet) || excuses.next().is_none()
+            !matches!(request, Request::Read { .. } | Request::DirectRead { .. } | Request::DirectGet)
+                || excuses.next().is_none()
         })
         .map(|request| format!("{request:?}"))
     }

@@ -118,12 +118,22 @@ impl Clients {
             let key = configs::subject(BUCKET, &mut self.random);
             let floor = self.stream(BUCKET).registers.entry(key.clone()).or_default().latest();
             if self.random.one_in(3) {
-                self.call(
-                    BUCKET,
-                    &format!("STREAM.MSG.GET.{BUCKET}"),
-                    json!({"last_by_subj": key}),
-                    Request::Read { key, floor },
-                );
+                let body = json!({"last_by_subj": key});
+                if self.stream(BUCKET).config.allow_direct && !self.last_operation.is_multiple_of(3) {
+                    self.call(
+                        BUCKET,
+                        &format!("DIRECT.GET.{BUCKET}"),
+                        body,
+                        Request::DirectRead { key, floor },
+                    );
+                } else {
+                    self.call(
+                        BUCKET,
+                        &format!("STREAM.MSG.GET.{BUCKET}"),
+                        body,
+                        Request::Read { key, floor },
+                    );
+                }
                 continue;
             }
             let expected = floor.saturating_sub(self.random.choose([0, 0, 0, 0, 1, 2]));

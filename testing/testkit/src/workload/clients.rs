@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::{LOG, REGISTER, SECOND, Shared, WORK, stored};
-use crate::jetstream::{delivery, headers, is_status};
+use crate::jetstream::{delivery, header, headers, is_status};
 use crate::wire::Wire;
 
 /// Messages that a client has in flight.
@@ -23,6 +23,8 @@ pub(super) enum Role {
     Publisher,
     Worker,
     Swapper,
+    /// Only where the workload asks for it.
+    Reader,
 }
 
 impl Role {
@@ -57,6 +59,7 @@ impl Client {
                 Role::Publisher => self.publish_and_delete(&mut wire).await?,
                 Role::Worker => self.work(&mut wire).await?,
                 Role::Swapper => self.swap(&mut wire).await?,
+                Role::Reader => self.get(&mut wire).await?,
             };
             *self.shared.lock().rounds.entry(role).or_default() += u64::from(succeeded);
             let is_awaited = self.shared.lock().is_awaited;
@@ -151,6 +154,24 @@ impl Client {
             self.shared.ledger(WORK, |ledger| ledger.confirm_removal(sequence));
         }
         Ok(!jobs.is_empty())
+    }
+
+    async fn get(&mut self, wire: &mut Wire) -> io::Result<bool> {
+        let newest = self.shared.ledger(REGISTER, |ledger| ledger.newest());
+        wire.publish("$JS.API.DIRECT.GET.REGISTER.REGISTER.key", "get", "", "").await?;
+        let answer = wire.response().await?;
+        let revision = match header(&answer.headers, "Nats-Sequence") {
+            Some(sequence) => sequence.parse().map_err(io::Error::other)?,
+            None if answer.headers.starts_with("NATS/1.0 404") => 0,
+            None => return Ok(false),
+        };
+        self.shared.ledger(REGISTER, |ledger| {
+            if revision > 0 {
+                ledger.observe(revision, &answer.payload);
+            }
+            ledger.read(revision, newest);
+        });
+        Ok(true)
     }
 
     async fn swap(&mut self, wire: &mut Wire) -> io::Result<bool> {

@@ -88,12 +88,20 @@ impl Workload {
         workload
     }
 
+    /// Adds a client on every server that reads the key by direct gets, none of which may return a replaced value.
+    pub async fn read_directly(&mut self, cluster: &JetStreamCluster) {
+        for server in cluster.servers() {
+            self.clients.spawn(Client::new(self.shared.clone()).run(Role::Reader, server.client_addr()));
+        }
+        self.await_progress_of(&[Role::Reader]).await;
+    }
+
     fn config(&self, stream: &str, replicas: usize) -> Value {
         json!({
             "name": stream, "subjects": [format!("{stream}.*")], "storage": self.storage,
             "num_replicas": replicas, "duplicate_window": 3600 * SECOND,
             "retention": if stream == WORK { "workqueue" } else { "limits" },
-            "max_msgs_per_subject": if stream == REGISTER { 1 } else { -1 },
+            "max_msgs_per_subject": if stream == REGISTER { 1 } else { -1 }, "allow_direct": stream == REGISTER,
         })
     }
 
@@ -109,9 +117,17 @@ impl Workload {
 
     /// Waits until every kind of client has had several more successes.
     pub async fn await_progress(&self) {
+        let has_readers = self.shared.lock().rounds.contains_key(&Role::Reader);
+        self.await_progress_of(&Vec::from_iter(
+            Role::ALL.into_iter().chain(has_readers.then_some(Role::Reader)),
+        ))
+        .await;
+    }
+
+    async fn await_progress_of(&self, roles: &[Role]) {
         let rounds = |role| self.shared.lock().rounds.get(&role).copied().unwrap_or(0);
         self.shared.lock().is_awaited = true;
-        for (role, before) in Role::ALL.map(|role| (role, rounds(role))) {
+        for (role, before) in Vec::from_iter(roles.iter().map(|role| (*role, rounds(*role)))) {
             recovers(&format!("{role:?} clients make progress"), async || {
                 let last_error = self.shared.lock().last_errors.get(&role).cloned().unwrap_or_default();
                 if rounds(role) >= before + PROGRESS { Ok(()) } else { Err(last_error) }

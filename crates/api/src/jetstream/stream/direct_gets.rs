@@ -1,7 +1,7 @@
-//! The stream option that lets followers answer direct gets. It is metadata, which every client library can set.
+//! The stream options that let gets return older values. They are metadata, which every client library can set.
 
 use super::StreamConfig;
-use crate::jetstream::option_keys;
+use crate::jetstream::option_keys::{self, ACCEPTED_LOSS};
 
 pub use crate::jetstream::option_keys::DIRECT_GETS;
 
@@ -14,6 +14,11 @@ impl StreamConfig {
         self.metadata.get(DIRECT_GETS).is_some_and(|value| value == REPLICAS)
     }
 
+    /// The sequence up to which lost messages count as deleted for gets too.
+    pub fn accepted_loss(&self) -> u64 {
+        self.metadata.get(ACCEPTED_LOSS).and_then(|value| value.parse().ok()).unwrap_or(0)
+    }
+
     /// Gives the options their proper keys, as a server does with a create or update request.
     ///
     /// # Errors
@@ -23,10 +28,13 @@ impl StreamConfig {
     }
 }
 
-/// Describes the problem with the option's value, if there is one.
+/// Describes the problem with an option's value, if there is one.
 pub(super) fn problem(config: &StreamConfig) -> Option<String> {
-    let value =
-        config.metadata.get(DIRECT_GETS).filter(|value| ![LEADER, REPLICAS].contains(&value.as_str()))?;
-    let shown: String = value.chars().take(64).collect();
-    Some(format!("{shown:?} in metadata {DIRECT_GETS} is invalid; use {LEADER:?} or {REPLICAS:?}"))
+    let check = |key: &str, is_valid: fn(&str) -> bool, remedy: &str| {
+        let shown: String =
+            config.metadata.get(key).filter(|value| !is_valid(value))?.chars().take(64).collect();
+        Some(format!("{shown:?} in metadata {key} is invalid; use {remedy}"))
+    };
+    check(DIRECT_GETS, |value| [LEADER, REPLICAS].contains(&value), &format!("{LEADER:?} or {REPLICAS:?}"))
+        .or_else(|| check(ACCEPTED_LOSS, |value| value.parse::<u64>().is_ok(), "a sequence, such as 4711"))
 }

@@ -57,10 +57,20 @@ pub(super) fn patience(shared: &Shared, request: &ApiRequest, code: ErrorCode) -
         {
             META_QUORUM_WAIT
         }
+        // It ends with an error just before it would be overdue.
+        Stage::New | Stage::Confirmed if is_for_opening_stream(request) => {
+            CLIENT_TIMEOUT - Duration::from_millis(500)
+        }
         Stage::Restored { .. } => Duration::from_secs(3600),
         Stage::Created { .. } | Stage::Updated { .. } => shared.transport.stretch(Duration::from_secs(10)),
         _ => shared.transport.stretch(Duration::from_millis(2500)),
     }
+}
+
+/// A stream's name is the third or fourth token of the path.
+fn is_for_opening_stream(request: &ApiRequest) -> bool {
+    let mut names = request.itinerary.path.split('.').skip(2).take(2);
+    names.any(|name| request.account.stream(name.as_bytes()).is_some_and(|stream| stream.is_opening()))
 }
 
 /// Whether the client has probably given up on a request that has had no effect yet.

@@ -24,6 +24,8 @@ pub(super) struct Agenda {
     pub(super) unchecked: VecDeque<GroupId>,
     /// Replicas with entries in a segment that the WAL needs back.
     pub(super) reclaims: BTreeSet<GroupId>,
+    /// Streams that are opening, and for which pulls wait.
+    pub(super) early_pulls: BTreeSet<GroupId>,
     deadlines: BTreeSet<(Timestamp, GroupId)>,
 }
 

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use jetstream::Request;
 use multiraft::{GroupId, NodeId};
 
-use super::replica::{EARLY_MAX, Occasion, Replica, serve_repair};
+use super::replica::{EARLY_MAX, EarlyInput, Occasion, Replica, serve_repair};
 use super::replicas::Replicas;
 use super::sessions::Fetch;
 use super::tasks::Tasks;
@@ -18,10 +18,11 @@ use crate::runtime::input::{ClientInput, ControlInput, Join, Respond, StreamInpu
 pub(super) fn handle(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId, input: StreamInput) {
     if let Some(opening) = replicas.opening.get_mut(&group) {
         match input {
-            StreamInput::Client(ClientInput::Publish(message))
-                if let Some(early) = &mut opening.early =>
+            StreamInput::Client(input)
+                if EarlyInput::takes(&input)
+                    && let Some(early) = &mut opening.early =>
             {
-                return early.push(&mut replicas.cx, message);
+                return early.push(&mut replicas.cx, input);
             }
             StreamInput::Client(ClientInput::Request(..)) | StreamInput::Control(ControlInput::Task(_))
                 if opening.held.len() < EARLY_MAX =>
@@ -112,6 +113,17 @@ fn handle_frame(replicas: &mut Replicas, group: GroupId, from: NodeId, frame: St
                     replica.discard_copy(cx);
                 }
             });
+        }
+    }
+}
+
+/// Sends the heartbeats and timeouts of the pulls that wait for a stream to open.
+pub(super) fn tick_early_pulls(replicas: &mut Replicas) {
+    for group in std::mem::take(&mut replicas.cx.agenda.early_pulls) {
+        if let Some(early) = replicas.opening.get_mut(&group).and_then(|opening| opening.early.as_mut()) {
+            early.tick(&mut replicas.cx);
+        } else {
+            replicas.with(group, |replica, cx| replica.clients.early_input().map(|early| early.tick(cx)));
         }
     }
 }

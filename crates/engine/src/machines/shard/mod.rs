@@ -301,6 +301,7 @@ impl Shard {
             self.next_tick = now.monotonic + TICK;
             replicas.cx.raft.tick();
             raft::update_blocked(replicas);
+            input::tick_early_pulls(replicas);
             catch_up::tick(replicas);
             snapshot_source::tick(replicas);
             reports::send_usage(replicas);
@@ -377,7 +378,10 @@ impl Shard {
         let cx = &self.replicas.cx;
         let by_wall =
             agenda.next_deadline().into_iter().chain(cx.resources.memory.deadline(&shared.storage.cache));
-        let needs_tick = !cx.raft.is_idle() || !cx.exports.is_empty() || !agenda.usage.is_empty();
+        let needs_tick = !cx.raft.is_idle()
+            || !cx.exports.is_empty()
+            || !agenda.usage.is_empty()
+            || !agenda.early_pulls.is_empty();
         let others = [
             cx.wal.due(),
             cx.reopens.due(),

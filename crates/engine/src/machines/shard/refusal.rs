@@ -10,7 +10,7 @@ use jetstream::stream::publish_error;
 
 use super::addressee::Addressee;
 use super::context::Context;
-use crate::base::message::Outbound;
+use crate::base::message::{Ack, Inbound, Outbound};
 use crate::base::reply::Reply;
 use crate::runtime::input::ClientInput;
 
@@ -30,7 +30,9 @@ impl ClientInput {
             Self::Pull(pull) => refusal.pull(pull.reply),
             // A 404 would say that the key does not exist.
             Self::DirectGet(get) => refusal.send(get.reply, OFFLINE, b""),
-            Self::Ack(mut ack) => ack.reply.abandon("clients take any answer to an ack for its confirmation"),
+            Self::Ack(Ack { mut reply, .. }) | Self::EarlyAck(Inbound { mut reply, .. }) => {
+                reply.abandon("clients take any answer to an ack for its confirmation")
+            }
             Self::FlowControl(mut answer) => answer.reply.abandon("flow control has no answer"),
             Self::Sourced(_, mut message) => {
                 message.reply.abandon("the mirror or source sees the gap, and asks again")

@@ -205,13 +205,16 @@ impl PendingGets {
         }
     }
 
-    /// Ends the parked gets, because the stream has failed.
+    /// Ends all gets, because the stream has failed or its state may be outdated.
     pub(crate) fn refuse(&mut self, effects: &mut Effects, error: &ApiError) {
         while let Some((get, _)) = self.parked.pop() {
             match get.from {
                 Requester::Direct(reply) => send_status(effects, reply, OFFLINE),
                 Requester::Api(token) => effects.push(Effect::Reply(token, Err(error.clone()))),
             }
+        }
+        while let Some(batch) = self.batches.pop_front() {
+            send_status(effects, batch.reply, OFFLINE);
         }
     }
 
@@ -339,6 +342,12 @@ impl Batch {
         let found = found.ok_or(Refusal::Status(TOO_MANY_RESULTS))?;
         if found.is_empty() {
             return Err(Refusal::Status(NO_RESULTS));
+        }
+        if state.store.lost_subjects().is_some_and(|lost| !lost.is_empty()) {
+            for sequence in &found {
+                let subject = state.store.subject_of(*sequence)?.unwrap_or_default();
+                get::check_is_last(state, &subject, *sequence).map_err(|_| Refusal::Status(OFFLINE))?;
+            }
         }
         let sequences: VecDeque<u64> =
             found.into_iter().filter(|sequence| *sequence >= request.seq).collect();
@@ -498,6 +507,12 @@ fn send_now(state: &ReplicatedState, effects: &mut Effects, mut get: Get) -> u64
 
 /// Returns the size of the answer.
 fn send_one(state: &ReplicatedState, effects: &mut Effects, Get { from, request }: Get, found: Found) -> u64 {
+    let found = found.and_then(|found| match &found {
+        Some(message) if !request.last_by_subj.is_empty() => {
+            get::check_is_last(state, request.last_by_subj.as_bytes(), message.sequence).map(|()| found)
+        }
+        _ => Ok(found),
+    });
     match (from, found) {
         (Requester::Api(token), found) => {
             let answer = get::answer(&request, found).map(|message| Response::Message(Box::new(message)));
@@ -534,10 +549,15 @@ pub(crate) fn with_position(
     headers
 }
 
-pub(crate) fn send_status(effects: &mut Effects, reply: Bytes, status: &str) {
-    send(effects, reply, format!("NATS/1.0 {status}\r\n\r\n").into(), Bytes::new());
+/// The header block of a status line.
+pub(crate) fn status(line: &str) -> Bytes {
+    format!("NATS/1.0 {line}\r\n\r\n").into()
+}
+
+pub(crate) fn send_status(effects: &mut Effects, reply: Bytes, line: &str) {
+    send(effects, reply, status(line), Bytes::new());
 }
 
 fn send(effects: &mut Effects, reply: Bytes, headers: Bytes, payload: Bytes) {
-    effects.push(Effect::Send(Send { subject: reply, reply: None, headers, payload }));
+    effects.push(Effect::GetAnswer(Send { subject: reply, reply: None, headers, payload }));
 }

@@ -2,13 +2,15 @@
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
+use api::jetstream::option_keys::ACCEPTED_LOSS;
 use api::jetstream::request::MsgGet;
 use api::jetstream::stream::StoredMessage;
-use store::stream::{Filter, Message, StreamStore};
+use store::stream::{Error, Filter, Message, StreamStore};
 
 use crate::clock::{api_time, timestamp};
 use crate::effect::{Effects, Priority};
 use crate::reader::Reader;
+use crate::stream::state::ReplicatedState;
 
 /// A filter for one subject, which may have wildcards; `None` if it is invalid.
 pub(super) fn filter(subject: &str) -> Option<Filter> {
@@ -22,7 +24,7 @@ pub(super) fn filter(subject: &str) -> Option<Filter> {
 /// The answer to a request.
 pub(super) fn answer(
     request: &MsgGet,
-    found: Result<Option<Message>, store::stream::Error>,
+    found: Result<Option<Message>, Error>,
 ) -> Result<StoredMessage, ApiError> {
     match found {
         Ok(Some(message)) if request.no_hdr => Ok(StoredMessage { hdrs: Vec::new(), ..stored(message) }),
@@ -38,7 +40,7 @@ pub(super) fn find(
     reader: &mut Reader,
     effects: &mut Effects,
     request: &mut MsgGet,
-) -> Result<Option<Message>, store::stream::Error> {
+) -> Result<Option<Message>, Error> {
     if request.last_by_subj.is_empty() && !request.next_by_subj.is_empty() {
         let Some(filter) = filter(&request.next_by_subj) else { return Ok(None) };
         if let Some(time) = request.start_time {
@@ -50,13 +52,30 @@ pub(super) fn find(
     reader.read(store, effects, Priority::Foreground, |store| {
         if !request.last_by_subj.is_empty() {
             let Some(filter) = filter(&request.last_by_subj) else { return Ok(None) };
-            return store.last(&filter, u64::MAX)?.map_or(Ok(None), |sequence| store.load(sequence));
+            let Some(last) = store.last(&filter, u64::MAX)? else { return Ok(None) };
+            let damaged = || Error::Lost { reason: format!("message {last} is damaged") };
+            return store.load(last)?.ok_or_else(damaged).map(Some);
         }
         match request.start_time {
             Some(time) => store.next(&Filter::All, store.sequence_at(timestamp(time))?),
             None => store.load(request.seq),
         }
     })
+}
+
+/// Fails if the message at `found` may be the last of `pattern` only because a later one was lost.
+pub(super) fn check_is_last(state: &ReplicatedState, pattern: &[u8], found: u64) -> Result<(), Error> {
+    let Some(lost) = state.store.lost_subjects().filter(|lost| !lost.is_empty()) else { return Ok(()) };
+    let config = state.config();
+    let Some(lost) = lost.after(pattern, found.max(config.accepted_loss()), config.max_msgs_per_subject == 1)
+    else {
+        return Ok(());
+    };
+    let reason = format!(
+        "message {lost} was lost, and may have replaced message {found}; publish the value again, restore a backup, or \
+         accept older values with the stream metadata {ACCEPTED_LOSS}: {lost}"
+    );
+    Err(Error::Lost { reason })
 }
 
 /// Converts a message to its API document.

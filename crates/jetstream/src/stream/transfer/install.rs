@@ -313,6 +313,8 @@ impl<'a> Installer<'a> {
     /// Reopens the stream on its store as if `recovered` were its checkpoint.
     fn reopen(&mut self, recovered: Recovered, erasures: u64) -> Result<(), InstallError> {
         self.stream.state.store.replace_items(recovered.items.clone());
+        // The items say what is lost now.
+        self.stream.state.store.lost_subjects_mut().map(std::mem::take);
         let mut ctx = self.stream.context(self.outside, self.effects);
         let (consumers, mut ctx) = ctx.consumers();
         for id in Vec::from_iter(consumers.iter_with_ids().map(|(id, _)| id)) {

@@ -157,6 +157,8 @@ pub fn write_off_damage(stream: &mut Stream) {
     for damage in stream.state.store.write_off_damage() {
         stream.health.note_lost(damage.sequences, stream.state().last_sequence);
     }
+    // The rescue has accepted the losses.
+    stream.state.store.lost_subjects_mut().map(std::mem::take);
     stream.state.last_values.clear();
     stream.transfer.needs_rebuild &= stream.failure().is_some();
     stream.state.checkpoints.mark(Unsaved::Entries);

@@ -28,7 +28,7 @@ pub(crate) fn answers_with(effects: &[Effect], text: &str) -> usize {
     let has = |payload: &[u8]| String::from_utf8_lossy(payload).contains(text);
     effects
         .iter()
-        .filter(|effect| matches!(effect, Effect::Send(send) if has(&send.payload) || has(&send.headers)))
+        .filter(|effect| matches!(effect, Effect::Send(send) | Effect::GetAnswer(send) if has(&send.payload) || has(&send.headers)))
         .count()
 }
 

@@ -57,7 +57,7 @@ fn sent(out: &mut String, send: &Send) {
 
 fn show(out: &mut String, effect: &Effect) {
     match effect {
-        Effect::Send(send) => sent(out, send),
+        Effect::Send(send) | Effect::GetAnswer(send) => sent(out, send),
         Effect::Deliver(deliver) => {
             let _ = write!(
                 out,

@@ -21,7 +21,11 @@ async fn loaded(storage: &'static str) -> (JetStreamCluster, Workload) {
     let shards = if target().is_myelin() { ", shards: 16" } else { "" };
     let config = format!("jetstream {{ store_dir: \"%DIR%/js\", max_file_store: 16MB{shards} }}\n{ACCOUNTS}");
     let cluster = JetStreamCluster::start_with(&target(), 3, |_| config.clone()).await;
-    let load = Workload::start(&cluster, storage, 3).await;
+    let mut load = Workload::start(&cluster, storage, 3).await;
+    // nats-server lets any replica answer.
+    if target().is_myelin() {
+        load.read_directly(&cluster).await;
+    }
     (cluster, load)
 }
 

@@ -1,7 +1,7 @@
 //! Killed, paused, partitioned and restarted servers whose stores stay intact.
 
 use testkit::Signal;
-use testkit::workload::STREAMS;
+use testkit::workload::{REGISTER, STREAMS};
 
 use super::{assert_counted, common_leader, loaded};
 
@@ -45,6 +45,21 @@ async fn the_leader_is_partitioned_with_its_clients() {
     cluster.isolate(leader);
     load.await_progress().await;
     cluster[leader].await_json("/routez", "it has no routes", |routez| routez["num_routes"] == 0).await;
+    cluster.heal();
+    load.verify(&cluster).await;
+}
+
+#[tokio::test]
+async fn a_follower_is_partitioned_with_its_clients_while_leaders_step_down() {
+    let (cluster, load) = loaded("file").await;
+    let leader = common_leader(&cluster, &load).await;
+    let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.isolate(follower);
+    cluster[follower].await_json("/routez", "it has no routes", |routez| routez["num_routes"] == 0).await;
+    for successor in [other, leader] {
+        cluster.move_leader(REGISTER, successor).await;
+        load.await_progress().await;
+    }
     cluster.heal();
     load.verify(&cluster).await;
 }

@@ -1,7 +1,6 @@
 //! Replicas on their shard: panics, slow and full disks, backpressure and divergence.
 
 mod backpressure;
-mod commit_notices;
 mod damage;
 mod disks;
 mod divergence;

@@ -9,11 +9,13 @@ use jetstream::stream::{Incoming, Publish};
 use jetstream::{Request, Token};
 
 use super::Replica;
-use super::replica_reads::is_reading_follower;
+use super::clients::{EarlyInput, needs_confirmation};
+use super::stage::Stage;
 use crate::base::mailbox::{TURN_MESSAGES, Weighted};
 use crate::base::message::{Ack, Inbound, Outbound};
 use crate::machines::shard::context::Context;
 use crate::machines::shard::direct_get;
+use crate::runtime::handlers::resolve_ack;
 use crate::runtime::input::{ClientInput, Respond};
 
 impl Replica {
@@ -42,9 +44,15 @@ impl Replica {
     pub(super) fn dispatch(&mut self, cx: &mut Context, input: ClientInput) {
         let is_leading = self.local.stream.is_leading();
         match input {
-            ClientInput::Publish(message) if let Some(early) = self.clients.early_input() => {
-                early.push(cx, message)
+            _ if EarlyInput::takes(&input)
+                && let Some(early) = self.clients.early_input() =>
+            {
+                early.push(cx, input)
             }
+            ClientInput::EarlyAck(mut message) => match resolve_ack(&self.local.entry, &mut message) {
+                Some(ack) => self.dispatch(cx, ClientInput::Ack(ack)),
+                None => message.reply.abandon("no consumer takes this ack"),
+            },
             ClientInput::Pull(_) | ClientInput::Ack(_) if !is_leading => {
                 self.clients.courier(&self.local).relay(cx, input)
             }
@@ -72,15 +80,7 @@ impl Replica {
                     stream.handle_sourced(outside, effects, number, message)
                 });
             }
-            ClientInput::Pull(mut message) => {
-                let reply = message.reply.take();
-                self.pull_inboxes.add(reply.as_deref());
-                self.local.drive(cx, |stream, outside, effects| {
-                    let name = message.subject.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
-                    let pull = incoming(&message, reply.as_ref());
-                    stream.handle_pull(outside, effects, &String::from_utf8_lossy(name), pull);
-                });
-            }
+            ClientInput::Pull(message) => self.pull(cx, message),
             ClientInput::Ack(Ack { consumer, tokens, mut reply, body }) => {
                 let reply = reply.take();
                 let ack = Acknowledgement { consumer, tokens, reply: reply.as_ref(), body: &body };
@@ -108,6 +108,16 @@ impl Replica {
             ClientInput::Reconfigure => self.reconfigure(cx),
         }
         self.propose_if_full(cx);
+    }
+
+    fn pull(&mut self, cx: &mut Context, mut message: Inbound) {
+        let reply = message.reply.take();
+        self.pull_inboxes.add(reply.as_deref());
+        self.local.drive(cx, |stream, outside, effects| {
+            let name = message.subject.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
+            let pull = incoming(&message, reply.as_ref());
+            stream.handle_pull(outside, effects, &String::from_utf8_lossy(name), pull);
+        });
     }
 
     fn request(&mut self, cx: &mut Context, request: Box<Request>, respond: Respond) {
@@ -146,34 +156,32 @@ impl Replica {
     }
 
     fn direct_get(&mut self, cx: &mut Context, message: Inbound) {
-        let is_follower = is_reading_follower(&self.local);
+        let is_follower = !self.local.stage().is_leader() && self.local.stage() != Stage::Starting;
         let kept = if is_follower {
             self.replica_reads.keep_direct_get(&self.local, cx, message)
         } else {
-            Some(message)
+            self.clients.hold_early_get(&mut self.local, cx, message)
         };
-        let Some(mut message) = kept.and_then(|get| self.clients.hold_early_get(&self.local, get)) else {
-            return;
-        };
-        if !self.local.is_readable() {
+        let Some(mut message) = kept else { return };
+        if !self.local.is_readable() || !is_follower && !self.local.stream.is_leading() {
             return self.local.refuse(cx, ClientInput::DirectGet(message), ErrorCode::CLUSTER_NOT_LEADER);
         }
         let Some(reply) = message.reply.take() else { return };
         match direct_get::read(&message) {
             Ok(request) => {
                 let request = Request::DirectGet { reply, request: Box::new(request) };
-                if !self.local.effects.queue.is_empty() {
-                    self.run_effects(cx);
+                if needs_confirmation(&self.local) {
+                    self.clients.confirm_get(&self.local, cx);
                 }
+                let queued = self.local.effects.queue.len();
                 self.local.drive(cx, |stream, outside, effects| {
                     stream.handle_request(outside, effects, Token::NoReply, request)
                 });
                 if is_follower {
-                    self.replica_reads.count_answer(self.local.effects.queue.iter());
+                    self.replica_reads.count_answer(self.local.effects.queue.range(queued..));
                 }
-                // Small requests have large answers, which only the receivers' buffers bound. They may be
-                // stale, so they need not wait for a barrier.
-                self.run_effects_behind(cx, None);
+                // Small requests have large answers, which should not pile up until the end of the turn.
+                self.run_effects(cx);
             }
             Err(status) => {
                 let headers = format!("NATS/1.0 {status}\r\n\r\n");

@@ -48,13 +48,11 @@ impl Replica {
         release_if_small(&mut self.local.effects.queue);
         let inboxes_due = self.pull_inboxes.advance(cx, &self.local.asset, &self.local.stream);
         let report_due = self.durable_reports.advance(&self.local, cx);
-        let notice_due = self.log.advance_commit_notice(&self.local, cx);
         let shrink_due = self.shrink_buffers(cx);
-        let deadline =
-            [self.local.stream.poll_timeout(), shrink_due, inboxes_due, proposal_due, report_due, notice_due]
-                .into_iter()
-                .flatten()
-                .min();
+        let deadline = [self.local.stream.poll_timeout(), shrink_due, inboxes_due, proposal_due, report_due]
+            .into_iter()
+            .flatten()
+            .min();
         let deadline = deadline.filter(|_| self.local.is_readable());
         self.local.set_deadline(cx, deadline);
     }
@@ -83,11 +81,6 @@ impl Replica {
     /// Carries out the queued effects. Answers that depend on a replicated leader's state wait for a read barrier.
     pub(super) fn run_effects(&mut self, cx: &mut Context) {
         let barrier = self.clients.barrier(&mut self.local, cx);
-        self.run_effects_behind(cx, barrier);
-    }
-
-    /// Carries out the queued effects, except that output waits for `barrier`.
-    pub(super) fn run_effects_behind(&mut self, cx: &mut Context, barrier: Option<u64>) {
         while let Some(effect) = self.local.effects.queue.pop_front() {
             self.local.count_work(effect.size());
             if let Some(effect) = self.clients.hold(&self.local, barrier, effect) {
@@ -108,7 +101,7 @@ impl Replica {
     fn run_effect(&mut self, cx: &mut Context, effect: Effect) {
         let account = &*self.local.account.name;
         match effect {
-            Effect::Send(send) => {
+            Effect::Send(send) | Effect::GetAnswer(send) => {
                 let message = Outbound::new(&send.subject, &send.headers, &send.payload);
                 cx.outgoing.send(account, &Outbound { reply: send.reply.as_deref(), ..message });
             }

@@ -87,7 +87,6 @@ impl Replica {
             cx.agenda.usage.insert(self.local.group);
             self.log.count_uncommitted(&self.local, cx);
             self.log.trim_retained(&self.local, cx);
-            self.log.schedule_commit_notice(&self.local, cx);
             self.integrity.queue_check(&self.local, cx);
         }
         self.local.touch(cx);

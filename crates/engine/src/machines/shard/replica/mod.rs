@@ -135,7 +135,7 @@ impl Replica {
     }
 
     fn subscriber(&mut self, cx: &Context) -> Subscriber<'_> {
-        self.clients.subscriber(&self.local, &self.leadership, cx)
+        self.clients.subscriber(&self.local, cx)
     }
 }
 

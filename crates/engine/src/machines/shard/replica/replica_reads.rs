@@ -1,10 +1,10 @@
-//! Direct gets on followers, for streams with the option `myelin.dev/direct-gets: replicas`.
+//! Direct gets on followers, which answer only with the stream option `myelin.dev/direct-gets: replicas`.
 //!
-//! A follower subscribes for as long as it has a leader, and decides for each get whether it is fit to answer.
+//! Such a follower subscribes while it has a leader or is fit to answer, and decides for each get whether it is.
 //! If not, it passes the get to the leader. A brief lag therefore neither fails a get nor changes any interest.
 //!
-//! A follower is unfit while it has no vote, is damaged, has committed entries to apply, or has produced 1
-//! MiB of answers in this turn. It takes no gets while it installs a snapshot.
+//! A follower is unfit while it has no vote, is damaged or has committed entries to apply. With a leader, it also stops
+//! after 1 MiB of answers in a turn. It takes no gets while it installs a snapshot.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -52,7 +52,8 @@ impl ReplicaReads {
         mut get: Inbound,
     ) -> Option<Inbound> {
         let leader = reachable_leader(local, cx);
-        if leader.is_some() && self.answered_bytes < TURN_BYTES && is_current(local, cx) {
+        let has_room = leader.is_none() || self.answered_bytes < TURN_BYTES;
+        if has_room && is_reading_follower(local) && is_current(local, cx) {
             return Some(get);
         }
         let (frame, data) = direct_get::forwarded(&get)?;
@@ -95,12 +96,19 @@ impl ReplicaReads {
 }
 
 /// Whether the option decides how this replica handles direct gets.
-pub(super) fn is_reading_follower(local: &Local) -> bool {
+fn is_reading_follower(local: &Local) -> bool {
     !local.stage().is_leader() && local.is_replicated() && local.asset.config.has_replica_reads()
 }
 
+/// Whether this replica is a follower that subscribes to direct gets.
+pub(super) fn takes_gets_as_follower(local: &Local, cx: &Context) -> bool {
+    local.stage() == Stage::Following
+        && is_reading_follower(local)
+        && (reachable_leader(local, cx).is_some() || is_current(local, cx))
+}
+
 /// The leader's server, if it is reachable and takes the gets that this follower passes on.
-pub(super) fn reachable_leader(local: &Local, cx: &Context) -> Option<NodeId> {
+fn reachable_leader(local: &Local, cx: &Context) -> Option<NodeId> {
     let (view, node) = (cx.shared.cluster.load(), cx.raft.status(local.group)?.leader?.node());
     (node != view.node && view.is_online(node) && cx.shared.cluster_version().allows(Feature::ReplicaReads))
         .then_some(node)

@@ -111,6 +111,7 @@ impl Replica {
     /// Ends the stream's leadership. Commands in flight may still commit, so their publishers get no answer.
     fn stop_serving(&mut self, cx: &mut Context, error: &ApiError) {
         self.clients.refuse_backlog(&self.local, cx, &ErrorCode::CLUSTER_NOT_LEADER.into());
+        self.clients.refuse_unconfirmed_gets(&mut self.local, cx);
         if !self.local.stream.is_leading() {
             return;
         }

@@ -61,6 +61,7 @@ impl Replica {
                 let clients = self.local.call(cx, Stream::export_handover);
                 self.clients.courier(&self.local).export(cx, clients);
                 self.pull_inboxes.hand_over(cx, &self.local.asset);
+                self.clients.take_early().into_iter().for_each(|get| self.dispatch(cx, get));
             }
             self.propose(cx);
             // Proposing may have failed the replica.

@@ -192,7 +192,7 @@ fn a_follower_serves_direct_gets() {
     let request = serde_json::from_value(json!({"last_by_subj": "s.a"})).unwrap();
     follower.request(Request::DirectGet { reply: Bytes::from_static(b"r"), request });
     let effects = follower.settle();
-    assert!(matches!(&effects[..], [Effect::Send(message)] if message.payload == "x"), "{effects:?}");
+    assert!(matches!(&effects[..], [Effect::GetAnswer(message)] if message.payload == "x"), "{effects:?}");
 }
 
 #[test]

@@ -43,7 +43,7 @@ use crate::stream::file::format::journal::Garbage;
 use crate::stream::file::format::layout::Layout;
 use crate::stream::meter::Meter;
 use crate::stream::work::{self, Work};
-use crate::stream::{Damage, Error};
+use crate::stream::{Damage, Error, LostSubjects};
 
 /// A sequential reader gets neighbouring chunks in one read, up to this many bytes.
 pub(crate) const READ_AHEAD: u32 = 256 << 10;
@@ -87,6 +87,7 @@ pub(crate) struct Blocks {
     pub may_wait: Cell<bool>,
     pub meter: Meter,
     damage: RefCell<Vec<Damage>>,
+    pub lost_subjects: LostSubjects,
     pub is_replicated: bool,
     /// Slots that await repair, by block number. Empty unless the store is replicated.
     pub unreadable: RefCell<BTreeMap<u64, Bitmap>>,
@@ -145,6 +146,7 @@ impl Blocks {
             changed_subjects: ChangedSubjects::new(shared.identity, changed_subjects),
             is_replicated: shared.options.is_replicated,
             unreadable: RefCell::default(),
+            lost_subjects: LostSubjects::default(),
             is_incomplete: Cell::new(false),
             failed_lookups: Cell::new(0),
             meter: Meter::new(shared.options.block_bytes),

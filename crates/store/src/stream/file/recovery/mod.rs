@@ -213,6 +213,9 @@ impl Builder {
             let overlaps = !self.blocks.list.is_empty() && meta.base <= self.last;
             if overlaps || one.index.slots() == 0 {
                 self.blocks.dropped.push(Garbage { number: meta.number, wipe: false });
+                if !overlaps {
+                    self.blocks.lost_subjects.note(None, self.stored_up_to(meta.last));
+                }
                 let (sequences, reason) =
                     (Some(meta.base..=meta.last), "nothing in it belongs to the stream".to_owned());
                 self.history.damage.push(Damage { file: block_name(meta.number), sequences, reason });
@@ -343,8 +346,12 @@ impl Builder {
         for Lost { sequences, reason, is_exact } in lost {
             let slots = index.slot_from(*sequences.start())..index.slots_to(*sequences.end());
             let mut any = !is_exact && !covers(dead, &sequences);
-            for slot in slots {
-                any |= block.delete(slot, index.sequence(slot));
+            if any {
+                self.blocks.lost_subjects.note(None, self.stored_up_to(*sequences.end()));
+            }
+            for slot in slots.filter(|slot| block.delete(*slot, index.sequence(*slot))) {
+                self.blocks.lost_subjects.note(index.subject(slot), index.sequence(slot));
+                any = true;
             }
             if any {
                 let file = block_name(block.meta.number);
@@ -357,6 +364,11 @@ impl Builder {
                 self.blocks.is_incomplete.set(self.blocks.is_replicated);
             }
         }
+    }
+
+    /// Limits the end of a lost range, which is open in an adopted block, to the sequences that are known to be used.
+    fn stored_up_to(&self, sequence: u64) -> u64 {
+        sequence.min(self.last.max(self.history.last.last_sequence))
     }
 
     fn finish(self) -> (Opened, Recovered) {

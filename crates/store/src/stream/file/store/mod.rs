@@ -29,8 +29,8 @@ use crate::stream::file::runs::prefix::Prefix;
 use crate::stream::meter::{Meter, PauseAt};
 use crate::stream::subjects::SubjectIndex;
 use crate::stream::{
-    Append, CheckpointDone, CheckpointJob, Count, Damage, Dropped, Error, Expiry, Filter, Lookahead, Matches,
-    Message, OpenPart, Overhead, Recovered, Removed, State, StreamStore, SubjectState,
+    Append, CheckpointDone, CheckpointJob, Count, Damage, Dropped, Error, Expiry, Filter, Lookahead,
+    LostSubjects, Matches, Message, OpenPart, Overhead, Recovered, Removed, State, StreamStore, SubjectState,
 };
 
 /// Memory for a message with its own TTL.
@@ -488,5 +488,13 @@ impl StreamStore for FileStore {
 
     fn take_damage(&mut self) -> Vec<Damage> {
         if self.blocks.is_replicated { self.blocks.take_damage() } else { self.write_off() }
+    }
+
+    fn lost_subjects(&self) -> Option<&LostSubjects> {
+        Some(&self.blocks.lost_subjects)
+    }
+
+    fn lost_subjects_mut(&mut self) -> Option<&mut LostSubjects> {
+        Some(&mut self.blocks.lost_subjects)
     }
 }

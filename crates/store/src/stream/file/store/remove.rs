@@ -214,6 +214,7 @@ impl FileStore {
                 }
             }
             for (slot, deleted) in deleted {
+                self.blocks.lost_subjects.note(deleted.subject.as_deref(), deleted.sequence);
                 self.delete_slot(at, slot, &deleted);
             }
             // A block that cannot be closed stays until the disk works again.

@@ -235,7 +235,7 @@ impl Courier<'_> {
         let Some(mut export) = self.handover.take_export(cx) else { return };
         for input in export.relay.take() {
             if matches!(input, ClientInput::DirectGet(_)) {
-                // Like any follower without a leader, this replica answers from what it has.
+                // This replica may know a leader by now, or may answer as a follower.
                 cx.shared.mailboxes.post(self.group, input);
             } else {
                 self.refuse(cx, input);

@@ -1,4 +1,4 @@
-//! A replica's subscriptions. Followers subscribe only to direct gets, so a stream without a leader has no other responders.
+//! A replica's subscriptions. Followers subscribe only to direct gets, and only with `direct-gets: replicas`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,17 +10,16 @@ use multiraft::GroupId;
 use protocol::peer::HOLD_PREFIX;
 
 use crate::base::host::{Outgoing, Subscription};
-use crate::catalogue::Asset;
 use crate::directory::{AccountEntry, StreamEntry};
 use crate::machines::shard::context::Context;
-use crate::peer::cluster::ClusterView;
 use crate::runtime::handlers::{
-    ApiHandler, BUCKETS, HoldHandler, PublishHandler, SourceHandler, Subscriptions, api_prefixes, takes_acks,
+    ApiHandler, BUCKETS, HoldHandler, PublishHandler, SourceHandler, Subscriptions, answers_direct_gets,
+    api_prefixes, takes_acks,
 };
 use crate::runtime::shared::Shared;
 
 /// The queue group of direct gets and pulls, which clients cannot join. Only the nearest subscriber takes each.
-const SYSTEM_QUEUE: Option<&[u8]> = Some(b"_sys_");
+pub(super) const SYSTEM_QUEUE: Option<&[u8]> = Some(b"_sys_");
 
 /// A replica's subscriptions.
 #[derive(Default)]
@@ -34,7 +33,7 @@ pub(super) struct Interest {
     /// In a cluster: direct gets, and bucket subjects under the domain's prefix.
     api: Subscriptions,
     /// Direct gets on a follower.
-    standby: Subscriptions,
+    follower_gets: Subscriptions,
     /// Direct gets for a mirror's origin.
     origin: Subscriptions,
     /// In a cluster, by consumer: pulls; and acks and flow control.
@@ -45,9 +44,9 @@ pub(super) struct Interest {
 impl Interest {
     /// Ends all subscriptions.
     pub(super) fn clear(&mut self, outgoing: &mut Outgoing, account: &str) {
-        let Self { publishes, late_publishes, holds, api, standby, origin, consumers, sources } =
+        let Self { publishes, late_publishes, holds, api, follower_gets, origin, consumers, sources } =
             std::mem::take(self);
-        for mut subscriptions in [publishes, late_publishes, holds, api, standby, origin]
+        for mut subscriptions in [publishes, late_publishes, holds, api, follower_gets, origin]
             .into_iter()
             .chain(consumers.into_values().flatten())
         {
@@ -57,20 +56,20 @@ impl Interest {
     }
 }
 
-/// Whether a stream answers direct gets in this cluster, so that its mirrors need not. Without a majority it has no
-/// leader, and its remaining replicas answer only if they were current.
-fn answers_direct_gets(origin: &Asset, view: &ClusterView) -> bool {
-    let replicas = &origin.assignment.replicas;
-    let online = replicas.iter().filter(|id| view.is_online(id.node())).count();
-    origin.config.allow_direct
-        && view.cluster_of_stream(&origin.assignment) == view.name
-        && 2 * online > replicas.len()
-}
-
-fn direct_subjects(shared: &Shared, stream: Option<&str>) -> Vec<String> {
+pub(super) fn direct_subjects(shared: &Shared, stream: Option<&str>) -> Vec<String> {
     let Some(stream) = stream else { return Vec::new() };
     let both = |prefix| [format!("{prefix}DIRECT.GET.{stream}"), format!("{prefix}DIRECT.GET.{stream}.>")];
     api_prefixes(shared).flat_map(both).collect()
+}
+
+/// `names` is `<stream>.<consumer>`.
+pub(super) fn pull_subjects(shared: &Shared, names: &str) -> Vec<String> {
+    api_prefixes(shared).map(|prefix| format!("{prefix}CONSUMER.MSG.NEXT.{names}")).collect()
+}
+
+/// The long form has a domain and an account hash in front of the `names`.
+pub(super) fn ack_subjects(names: &str) -> Vec<String> {
+    vec![format!("$JS.ACK.{names}.*.*.*.*.*"), format!("$JS.ACK.*.*.{names}.*.*.*.*.>")]
 }
 
 /// The subjects of a bucket under the domain's prefix.
@@ -94,8 +93,6 @@ pub(in crate::machines::shard) struct Subscriber<'a> {
     pub(super) is_draining: bool,
     /// It takes pulls, acks and direct gets for its successor, and holds publishers.
     pub(super) is_relaying: bool,
-    /// It is a current follower of a group that has had no leader for a while.
-    pub(super) is_standby: bool,
     /// It is a follower that shares the direct gets with its leader.
     pub(super) is_reading: bool,
 }
@@ -167,12 +164,8 @@ impl Subscriber<'_> {
             return ended.for_each(|mut subscriptions| subscriptions.clear(outgoing, &account.name));
         };
         let names = format!("{}.{name}", self.entry.name);
-        let pulls = api_prefixes(shared).map(|prefix| format!("{prefix}CONSUMER.MSG.NEXT.{names}")).collect();
-        let mut subjects = Vec::new();
-        // The long forms have a domain and an account hash in front.
-        if takes_acks(consumer.config()) {
-            subjects.extend([format!("$JS.ACK.{names}.*.*.*.*.*"), format!("$JS.ACK.*.*.{names}.*.*.*.*.>")]);
-        }
+        let pulls = pull_subjects(shared, &names);
+        let mut subjects = if takes_acks(consumer.config()) { ack_subjects(&names) } else { Vec::new() };
         if consumer.config().flow_control {
             subjects.extend([format!("$JS.FC.{names}.*"), format!("$JS.FC.*.*.{names}.*")]);
         }
@@ -207,8 +200,7 @@ impl Subscriber<'_> {
         }
         let (shared, outgoing, account) = (&cx.shared, &mut *cx.outgoing, self.account);
         let config = self.entry.config();
-        let own =
-            ((self.is_standby || self.is_reading) && config.allow_direct).then_some(config.name.as_str());
+        let own = (self.is_reading && config.allow_direct).then_some(config.name.as_str());
         let answers_nearby =
             |origin: Arc<StreamEntry>| answers_direct_gets(&origin.asset.load(), &shared.cluster.load());
         let origin = config.mirror.as_ref().map(|mirror| mirror.name.as_str()).filter(|origin| {
@@ -217,7 +209,7 @@ impl Subscriber<'_> {
                 && account.stream(origin.as_bytes()).is_none_or(|origin| !answers_nearby(origin))
         });
         for (subscriptions, stream) in
-            [(&mut self.interest.standby, own), (&mut self.interest.origin, origin)]
+            [(&mut self.interest.follower_gets, own), (&mut self.interest.origin, origin)]
         {
             let subjects = direct_subjects(shared, stream);
             subscriptions.update(outgoing, &account.name, subjects, SYSTEM_QUEUE, || {

@@ -1,7 +1,9 @@
 //! A replica's clients: its subscriptions, and the input and output that wait for it.
 
 mod backpressure;
+mod current_gets;
 mod early_input;
+mod early_pulls;
 mod handover;
 mod interest;
 mod output;
@@ -16,13 +18,14 @@ use api::error::jetstream::ErrorCode;
 use budget::Queue;
 use jetstream::{Feature, Request, Token};
 
-use super::leadership::Leadership;
 use super::local::Local;
-use super::replica_reads::{is_reading_follower, reachable_leader};
+use super::replica_reads::takes_gets_as_follower;
 use super::stage::Stage;
 use crate::base::message::Inbound;
 use crate::machines::shard::context::Context;
 use crate::runtime::input::{ClientInput, Respond};
+use current_gets::CurrentGets;
+pub(super) use current_gets::needs_confirmation;
 pub(in crate::machines::shard) use early_input::EarlyInput;
 use handover::{Courier, Handover};
 use interest::Interest;
@@ -47,6 +50,7 @@ pub(in crate::machines::shard) struct Clients {
     backlog: Queue<ClientInput, 1>,
     /// Empty unless the stream leads.
     barriers: ReadBarriers,
+    gets: CurrentGets,
     handover: Handover,
 }
 
@@ -66,8 +70,8 @@ impl Clients {
             });
         }
         let error = match local.stage() {
-            Stage::Starting if self.requests.has_room_for_early() => {
-                return self.requests.push_early(ClientInput::Request(request, respond));
+            Stage::Starting if self.requests.has_room_for_early(cx) => {
+                return self.requests.push_early(ClientInput::Request(request, respond), cx);
             }
             _ if !local.account.is_enabled() => ErrorCode::NOT_ENABLED_FOR_ACCOUNT,
             _ => ErrorCode::CLUSTER_NOT_LEADER,
@@ -75,15 +79,25 @@ impl Clients {
         respond(&mut *cx.outgoing, Err(error.into()));
     }
 
-    /// Returns the get unless it waits for the stream to start.
-    pub(super) fn hold_early_get(&mut self, local: &Local, get: Inbound) -> Option<Inbound> {
-        if local.stage() != Stage::Starting
-            || local.failure().is_some()
-            || !self.requests.has_room_for_early()
-        {
+    /// Returns the get unless it waits for the stream to start serving, or for the successor of a leader that drains.
+    pub(super) fn hold_early_get(
+        &mut self,
+        local: &mut Local,
+        cx: &mut Context,
+        get: Inbound,
+    ) -> Option<Inbound> {
+        let waits = match local.stage() {
+            Stage::Starting | Stage::Leading => !local.stream.is_leading(),
+            // Each would begin another quorum check, and the leader would never be idle.
+            Stage::Draining { .. } => needs_confirmation(local),
+            _ => false,
+        };
+        if !waits || local.failure().is_some() || !self.requests.has_room_for_early(cx) {
             return Some(get);
         }
-        self.requests.push_early(ClientInput::DirectGet(get));
+        self.requests.push_early(ClientInput::DirectGet(get), cx);
+        // A leader that may not serve refuses it at the end of the turn.
+        local.touch(cx);
         None
     }
 
@@ -91,22 +105,24 @@ impl Clients {
         self.requests.take_early()
     }
 
-    /// Takes over the subscriptions and messages from the time in which the stream's files were opened.
+    /// Takes over the subscriptions and input from the time in which the stream's files were opened.
     pub(crate) fn adopt(&mut self, mut early: Box<EarlyInput>) {
         self.interest.publishes = std::mem::take(&mut early.subscriptions);
         self.early_input = Some(early);
     }
 
     #[inline]
-    pub(super) fn early_input(&mut self) -> Option<&mut EarlyInput> {
+    pub(crate) fn early_input(&mut self) -> Option<&mut EarlyInput> {
         self.early_input.as_deref_mut()
     }
 
-    /// Makes the early publishes the backlog of a stream that has just begun to serve.
+    /// Makes the early input the backlog of a stream that has just begun to serve.
     pub(super) fn release_early_input(&mut self, local: &Local, cx: &mut Context) {
-        if let Some(early) = self.early_input.take().filter(|early| !early.queue.is_empty()) {
+        if let Some(queue) =
+            self.early_input.take().map(|early| early.finish(cx)).filter(|own| !own.is_empty())
+        {
             debug_assert!(self.backlog.is_empty(), "no message has passed the early ones");
-            self.backlog = early.queue;
+            self.backlog = queue;
             cx.admission.waiting.push_back(local.group);
         }
     }
@@ -139,23 +155,13 @@ impl Clients {
         self.interest.clear(&mut *cx.outgoing, &local.account.name);
     }
 
-    pub(crate) fn subscriber<'a>(
-        &'a mut self,
-        local: &'a Local,
-        leadership: &Leadership,
-        cx: &Context,
-    ) -> Subscriber<'a> {
-        let (is_following, has_replica_reads) =
-            (local.stage() == Stage::Following, is_reading_follower(local));
+    pub(crate) fn subscriber<'a>(&'a mut self, local: &'a Local, cx: &Context) -> Subscriber<'a> {
         Subscriber {
             is_serving: local.is_serving(),
             has_early_input: self.early_input.is_some(),
             is_draining: matches!(local.stage(), Stage::Draining { .. }),
             is_relaying: self.takes_input_for_successor(local, cx),
-            is_standby: is_following
-                && !has_replica_reads
-                && leadership.watch().is_standby_at(local.applied.index),
-            is_reading: is_following && has_replica_reads && reachable_leader(local, cx).is_some(),
+            is_reading: takes_gets_as_follower(local, cx),
             interest: &mut self.interest,
             group: local.group,
             account: &local.account,
@@ -194,6 +200,7 @@ impl Clients {
     pub(super) fn is_drained(&self, local: &Local, cx: &Context, since: Duration) -> bool {
         let is_busy = local.stream.has_in_flight()
             || !self.barriers.is_empty()
+            || self.gets.is_waiting()
             || self.has_backlog()
             || local.is_touched();
         let time = cx.now.monotonic.saturating_sub(since);

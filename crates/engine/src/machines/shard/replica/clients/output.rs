@@ -29,7 +29,7 @@ impl Clients {
     }
 
     pub(crate) fn is_output_held_up(&self) -> bool {
-        self.barriers.is_full()
+        self.barriers.is_full() || self.gets.is_full()
     }
 
     /// The read barrier that the queued output has to wait for. Answers that depend on a replicated leader's state
@@ -73,9 +73,12 @@ impl Clients {
         self.barriers.entry_committed(index);
     }
 
-    /// Returns the effect unless it has to wait for `barrier`.
+    /// Returns the effect unless it has to wait for `barrier`, or for the check of a direct get.
     #[inline]
     pub(crate) fn hold(&mut self, local: &Local, barrier: Option<u64>, effect: Effect) -> Option<Effect> {
+        if matches!(effect, Effect::GetAnswer(_)) {
+            return self.gets.hold(local, effect);
+        }
         let Some(token) = barrier.filter(|_| is_output(&effect)) else { return Some(effect) };
         // An earlier effect may have ended the leadership, and the barrier then never passes.
         if local.stage().is_leader() {
@@ -86,7 +89,7 @@ impl Clients {
 
     /// Takes the next effect that has waited for a barrier up to `token`.
     pub(crate) fn release(&mut self, token: u64) -> Option<Effect> {
-        self.barriers.release(token)
+        self.barriers.release(token).or_else(|| self.gets.release(token))
     }
 
     /// Drops the output that no quorum has confirmed, when the stream stops serving.

@@ -57,6 +57,7 @@ pub(super) fn encode(input: &mut ClientInput) -> Option<(StreamFrame, Vec<u8>, &
             direct_get::forwarded(get).map(|(frame, data)| (frame, data, &mut get.reply))
         }
         ClientInput::Publish(_)
+        | ClientInput::EarlyAck(_)
         | ClientInput::Probe(_)
         | ClientInput::Refuse(_)
         | ClientInput::FlowControl(_)

@@ -3,9 +3,6 @@
 use multiraft::Status;
 use store::Timestamp;
 
-/// Maintenance rounds without a leader after which followers answer direct gets.
-const STANDBY_ROUNDS: u32 = 2;
-
 #[derive(Debug, Default)]
 pub(in crate::machines::shard) struct LeaderWatch {
     /// The commit index at the last two rounds, older first.
@@ -39,11 +36,6 @@ impl LeaderWatch {
 
     pub(crate) fn since(&self) -> Timestamp {
         self.since
-    }
-
-    /// Whether a follower that has applied `index` should answer direct gets, because no leader does.
-    pub(crate) fn is_standby_at(&self, index: u64) -> bool {
-        self.leaderless_rounds >= STANDBY_ROUNDS && (1..=index).contains(&self.recent_commit())
     }
 
     pub(crate) fn leaderless_rounds(&self) -> u32 {

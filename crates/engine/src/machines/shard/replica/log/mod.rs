@@ -23,8 +23,6 @@ use retained_log::RetainedLog;
 
 /// Commands that no client waits for are deferred this long, so that they can share the next log entry.
 const PROPOSAL_DELAY: Duration = Duration::from_millis(25);
-/// A stream counts as idle if no entry follows a commit within this time.
-const IDLE_AFTER: Duration = Duration::from_millis(5);
 /// A new stream's log begins with Raft's empty entry and the configuration.
 const INITIAL_ENTRIES: u64 = 2;
 /// A follower logs entries of this total size even on a full volume. They may be a purge or a membership change.
@@ -38,8 +36,6 @@ pub(in crate::machines::shard) struct Log {
     uncommitted_bytes: u64,
     /// When a deferred proposal becomes an entry.
     proposal_due: Option<Duration>,
-    /// When the followers are told of the latest commit, unless another entry has carried it.
-    notice_due: Option<Duration>,
 }
 
 impl Log {
@@ -76,25 +72,6 @@ impl Log {
         self.proposal_due =
             may_wait.then(|| self.proposal_due.unwrap_or(now + PROPOSAL_DELAY)).filter(|due| now < *due);
         self.proposal_due.map(|due| cx.now.wall.saturating_add(due - now))
-    }
-
-    /// Notes a leader's commit. Without a leader, followers answer direct gets from the entries that they know to be
-    /// committed, so those of an idle stream should not wait for a tick.
-    pub(super) fn schedule_commit_notice(&mut self, local: &Local, cx: &Context) {
-        if local.is_replicated() && local.asset.config.allow_direct {
-            self.notice_due = Some(cx.now.monotonic + IDLE_AFTER);
-        }
-    }
-
-    /// Announces the latest commit if the stream has become idle. Otherwise returns when to ask again.
-    pub(super) fn advance_commit_notice(&mut self, local: &Local, cx: &mut Context) -> Option<Timestamp> {
-        let now = cx.now.monotonic;
-        if self.notice_due.take_if(|due| *due <= now).is_some()
-            && cx.raft.status(local.group).is_some_and(|status| status.commit == status.last)
-        {
-            cx.raft.announce_commit(local.group);
-        }
-        self.notice_due.map(|due| cx.now.wall.saturating_add(due - now))
     }
 
     pub(crate) fn persist(
