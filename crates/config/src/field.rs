@@ -145,19 +145,14 @@ impl<'a> Field<'a> {
 
     /// A duration as text; a bare integer counts seconds and is warned about.
     pub(crate) fn duration(&self, report: &mut Report) -> Option<Duration> {
-        if let Kind::Integer(seconds) = self.value.kind {
+        if let (Kind::Integer(seconds), None) = (&self.value.kind, &self.value.suffixed) {
             let name = self.name();
-            let mut message = format!(
+            let message = format!(
                 "invalid use of field \"{}\": {name} should be converted to a duration",
                 self.written
             );
-            // Without quotes, the suffix `m` is a million.
-            if seconds > 0 && seconds % 1_000_000 == 0 {
-                let (minutes, days) = (seconds / 1_000_000, seconds / 86_400);
-                message += &format!("; {minutes}m without quotes is {days} days, so write \"{minutes}m\"");
-            }
             report.warn(self.position, message);
-            let duration = u64::try_from(seconds).ok().filter(|seconds| *seconds <= DURATION_SECONDS_MAX);
+            let duration = u64::try_from(*seconds).ok().filter(|seconds| *seconds <= DURATION_SECONDS_MAX);
             if duration.is_none() {
                 report.error(&self.value.position, format!("{name} of {seconds} seconds is out of range"));
             }
@@ -186,7 +181,7 @@ impl<'a> Field<'a> {
 
     /// A duration as text, and whether it is negative.
     pub(crate) fn signed_duration(&self, report: &mut Report) -> Option<(bool, Duration)> {
-        let Kind::String(text) = &self.value.kind else {
+        let Some(text) = self.value.as_duration_text() else {
             self.mismatch("a duration such as \"2m\"", report);
             return None;
         };
@@ -202,11 +197,11 @@ impl<'a> Field<'a> {
     /// Seconds as a number, or a duration as text, for `timeout` of a block called `block`.
     pub(crate) fn timeout(&self, block: &str, report: &mut Report) -> Option<Duration> {
         let seconds = |number: f64| Duration::try_from_secs_f64(number).ok();
-        let (shown, timeout) = match &self.value.kind {
-            Kind::Integer(number) => (number.to_string(), seconds(*number as f64)),
-            Kind::Float(number) => (number.to_string(), seconds(*number)),
-            Kind::String(text) => match duration::parse(text) {
-                Ok((is_negative, duration)) => (text.clone(), (!is_negative).then_some(duration)),
+        let (shown, timeout) = match (&self.value.kind, self.value.as_duration_text()) {
+            (Kind::Integer(number), None) => (number.to_string(), seconds(*number as f64)),
+            (Kind::Float(number), _) => (number.to_string(), seconds(*number)),
+            (_, Some(text)) => match duration::parse(text) {
+                Ok((is_negative, duration)) => (text.to_owned(), (!is_negative).then_some(duration)),
                 Err(error) => {
                     report.error(
                         &self.value.position,
@@ -230,7 +225,7 @@ impl<'a> Field<'a> {
         if timeout > TIMEOUT_USUAL_MAX {
             let message = format!(
                 "invalid use of field \"timeout\": timeout of {shown} ({:.6} seconds) is high, consider keeping it \
-                 under 60 seconds. possibly caused by unquoted duration; use '1m' instead of 1m, for example",
+                 under 60 seconds",
                 timeout.as_secs_f64()
             );
             report.warn(self.position, message);
@@ -277,7 +272,7 @@ impl<'a> Field<'a> {
     /// Seconds as a number, or a duration as text.
     pub(crate) fn seconds(&self, report: &mut Report) -> Option<Duration> {
         let seconds = match self.value.kind {
-            Kind::Integer(number) => number as f64,
+            Kind::Integer(number) if self.value.suffixed.is_none() => number as f64,
             Kind::Float(number) => number,
             _ => return self.strict_duration(report),
         };

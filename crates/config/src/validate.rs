@@ -261,6 +261,14 @@ impl Checker<'_> {
                 self.error("jetstream.domain", "invalid domain name: may not contain ., * or >");
             }
         }
+        let has_key =
+            options.jetstream.encryption_key.is_some() || options.jetstream.previous_encryption_key.is_some();
+        if options.jetstream.enabled && !has_key && self.places.contains_key("jetstream.cipher") {
+            self.error(
+                "jetstream.cipher",
+                "cipher encrypts nothing without a key: add \"key\", or remove the cipher",
+            );
+        }
         let is_plain = options.jetstream.backup.as_ref().is_some_and(|backup| backup.key_file.is_none());
         if is_plain && options.jetstream.encryption_key.is_some() {
             let message = "the store is encrypted, but its backup would not be: set key_file in backup";

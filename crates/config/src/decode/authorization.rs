@@ -14,12 +14,16 @@ use crate::options::{
 };
 use crate::schema::{self, Section};
 
+/// The error for an `authorization` block whose only credential is a password.
+pub(super) const PASSWORD_WITHOUT_USER: &str =
+    "a password without a user does not enable authentication: add \"user\", or remove the password";
+
 /// Decodes the `authorization` block of clients.
 pub(super) fn decode(field: &Field<'_>, report: &mut Report) -> Option<Authorization> {
     let map = field.map(report)?;
     let mut authorization = Authorization { is_configured: true, ..Authorization::default() };
     let (mut username, mut password, mut token) = (String::new(), Secret::default(), Secret::default());
-    let mut users = None;
+    let (mut users, mut permissions_position) = (None, None);
     for inner in report.fields(Section::Authorization, map) {
         match inner.name() {
             "user" => set(&mut username, inner.string(report)),
@@ -30,7 +34,10 @@ pub(super) fn decode(field: &Field<'_>, report: &mut Report) -> Option<Authoriza
             }
             "users" => users = decode_users(&inner, report),
             "default_permissions" => {
-                authorization.default_permissions = decode_permissions(inner.value, report)
+                authorization.default_permissions = decode_permissions(inner.value, report);
+                // As the value of a variable, they apply where that is used.
+                let is_variable = map.entry(inner.written).is_some_and(|entry| entry.is_referenced);
+                permissions_position = (!is_variable).then_some(inner.position);
             }
             "auth_callout" => authorization.callout = callout::decode(&inner, report),
             "proxy_required" => set(&mut authorization.proxy_required, inner.boolean(report)),
@@ -48,13 +55,17 @@ pub(super) fn decode(field: &Field<'_>, report: &mut Report) -> Option<Authoriza
     if users.is_some() && has_token {
         report.error(position, "Can not have a token and a users array");
     }
-    if !has_user && !password.is_empty() {
-        report.warn(position, "a password without a user does not enable authentication");
+    // Beside a list of users, `PASS` is a common name for a variable.
+    if !has_user && !has_token && users.is_none() && !password.is_empty() {
+        report.error(position, PASSWORD_WITHOUT_USER);
     }
-    if (has_user || has_token) && authorization.default_permissions.is_some() {
-        report.warn(
+    let restricts =
+        authorization.default_permissions.as_ref().is_some_and(|own| *own != Permissions::default());
+    if let Some(position) = permissions_position.filter(|_| restricts && users.is_none()) {
+        report.error(
             position,
-            "permissions in authorization are for its users array and have no effect without one",
+            "permissions in authorization apply only to its \"users\" array: list the users there, or move the \
+             permissions to \"default_permissions\" of their account",
         );
     }
     authorization.credentials = match users {
@@ -85,8 +96,8 @@ pub(super) fn listener_credentials(
             _ => timeout = inner.timeout("authorization", report).filter(|time| !time.is_zero()),
         }
     }
-    if username.is_empty() && !password.is_empty() {
-        report.warn(field.position, "a password without a user does not enable authentication");
+    if username.is_empty() && token.is_empty() && !password.is_empty() {
+        report.error(field.position, PASSWORD_WITHOUT_USER);
     }
     // As in nats-server, a token takes precedence.
     let credentials = if !token.is_empty() {
@@ -309,8 +320,8 @@ fn responses(field: &Field<'_>, report: &mut Report) -> Option<ResponsePermissio
                     };
                 }
             }
-            _ => match &inner.value.kind {
-                Kind::String(_) => match inner.signed_duration(report) {
+            _ => match inner.value.as_duration_text() {
+                Some(_) => match inner.signed_duration(report) {
                     Some((true, _)) => responses.expires = None,
                     Some((false, time)) if time.is_zero() => {
                         responses.expires = Some(RESPONSES_EXPIRES_DEFAULT)
@@ -318,7 +329,7 @@ fn responses(field: &Field<'_>, report: &mut Report) -> Option<ResponsePermissio
                     Some((false, time)) => responses.expires = Some(time),
                     None => {}
                 },
-                _ => report.error(&inner.value.position, "error parsing expires, not a duration string"),
+                None => report.error(&inner.value.position, "error parsing expires, not a duration string"),
             },
         }
     }

@@ -80,10 +80,9 @@ impl Block<'_> {
         check: impl Fn(Duration) -> Option<&'static str>,
     ) -> Duration {
         let Some(field) = self.field(name) else { return default };
-        let parsed = match field.value.as_str() {
+        let parsed = match field.value.as_duration_text() {
             Some(text) => parse_long_duration(text),
-            // Without quotes, `1m` is the number one million.
-            None => Err("use a duration in quotes, such as \"1m\"".to_owned()),
+            None => Err("use a duration such as \"1m\"".to_owned()),
         };
         let problem = match parsed.map(|duration| (duration, check(duration))) {
             Ok((duration, None)) => return duration,

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use super::address::{AddressParts, hide_credentials};
-use super::authorization::decode_permissions;
+use super::authorization::{PASSWORD_WITHOUT_USER, decode_permissions};
 use super::{Report, parse_route_url, set, tls};
 use crate::Secret;
 use crate::field::Field;
@@ -146,9 +146,14 @@ pub(super) fn peer_authorization<'a>(
             "timeout" => {
                 authorization.timeout = inner.timeout("authorization", report).filter(|time| !time.is_zero())
             }
-            "proxy_required" => report.warn(inner.position, "proxy_required has no effect between servers"),
+            "proxy_required" => {
+                refuse("support proxy_required: remove it, and admit peers by password or certificate")
+            }
             _ => permissions = Some(inner),
         }
+    }
+    if authorization.username.is_empty() && !authorization.password.is_empty() {
+        report.error(field.position, PASSWORD_WITHOUT_USER);
     }
     permissions
 }

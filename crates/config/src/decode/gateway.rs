@@ -19,7 +19,9 @@ pub(super) fn decode(field: &Field<'_>, report: &mut Report) -> Option<Gateway> 
                 if let Some(permissions) =
                     cluster::peer_authorization(&inner, "Gateway", &mut block.authorization, report)
                 {
-                    report.warn(permissions.position, "gateways have no permissions; these have no effect");
+                    let message =
+                        "gateways have no permissions: remove these, or connect the clusters with leafnodes";
+                    report.error(permissions.position, message);
                 }
             }
             "tls" => block.tls = tls::decode(&inner, tls::Use::Cluster, report),

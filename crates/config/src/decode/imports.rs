@@ -226,12 +226,12 @@ fn response(field: &Field<'_>, report: &mut Report) -> Option<ResponseType> {
 
 /// A threshold; 0 is the default.
 fn threshold(field: &Field<'_>, report: &mut Report) -> Option<Duration> {
-    let shown = match &field.value.kind {
-        Kind::String(text) => match duration::parse(text) {
+    let shown = match field.value.as_duration_text() {
+        Some(text) => match duration::parse(text) {
             Ok((false, time)) => return Some(time).filter(|time| !time.is_zero()),
             _ => format!("{text:?}"),
         },
-        kind => kind.name().into(),
+        None => field.value.kind.name().into(),
     };
     let message = format!("Expected response threshold to be a parseable time duration, got {shown}");
     report.error(&field.value.position, message);

@@ -82,11 +82,11 @@ pub(super) fn cache(field: &Field<'_>, report: &mut Report) -> OcspCache {
 
 /// Decodes `ocsp_peer`. `None` if peers are not checked.
 pub(super) fn peer(field: &Field<'_>, report: &mut Report) -> Option<OcspPeer> {
-    let mut verify = field.value.kind == Kind::Bool(true);
+    let mut verify = (field.value.kind == Kind::Bool(true)).then_some(true);
     let mut peer = OcspPeer::default();
     for inner in entries(field, Section::OcspPeer, report)? {
         match inner.name() {
-            "verify" => set(&mut verify, inner.boolean(report)),
+            "verify" => verify = Some(inner.boolean(report).unwrap_or_default()),
             "warn_only" => set(&mut peer.warn_only, inner.boolean(report)),
             "unknown_is_good" => set(&mut peer.unknown_is_good, inner.boolean(report)),
             "allow_when_ca_unreachable" => set(&mut peer.allow_when_ca_unreachable, inner.boolean(report)),
@@ -95,7 +95,13 @@ pub(super) fn peer(field: &Field<'_>, report: &mut Report) -> Option<OcspPeer> {
             _ => set(&mut peer.ttl_without_next_update, time(&inner, report)),
         }
     }
-    verify.then_some(peer)
+    if verify.is_none() && !is_switched_off(field.value) {
+        report.error(
+            field.position,
+            "ocsp_peer checks no certificate without \"verify\": set it to true or false",
+        );
+    }
+    verify?.then_some(peer)
 }
 
 /// A time, where a negative number keeps the default.

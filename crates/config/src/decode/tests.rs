@@ -6,6 +6,7 @@ mod imports;
 mod jetstream;
 mod links;
 mod login;
+mod protection;
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -318,14 +319,9 @@ fn warnings_have_their_texts() {
             ":1:1: invalid use of field \"ping_interval\": ping_interval should be converted to a duration",
         ),
         (
-            "ping_interval: 2m",
-            ":1:1: invalid use of field \"ping_interval\": ping_interval should be converted to a duration; 2m without \
-             quotes is 23 days, so write \"2m\"",
-        ),
-        (
             "authorization { timeout: 100 }",
             ":1:17: invalid use of field \"timeout\": timeout of 100 (100.000000 seconds) is high, consider keeping it \
-             under 60 seconds. possibly caused by unquoted duration; use '1m' instead of 1m, for example",
+             under 60 seconds",
         ),
         (
             "max_payload: 9MB",
@@ -343,7 +339,6 @@ fn warnings_have_their_texts() {
             "cluster { routes: [\"nats://a:1\"] }",
             ":1:11: routes have no effect without a port or listen address in the cluster",
         ),
-        ("authorization { password: x }", ":1:1: a password without a user does not enable authentication"),
     ] {
         assert_eq!(warnings(text), [expected], "{text}");
     }
@@ -418,7 +413,7 @@ fn the_global_account_is_open_only_beside_nothing_but_the_system_account() {
         (sys.to_owned(), true),
         (format!("{sys}, authorization {{ users: [{{user: a}}] }}"), false),
         (format!("{sys}, authorization {{ timeout: 3 }}"), false),
-        (format!("{sys}, authorization {{ default_permissions {{ pub: a }} }}"), false),
+        (format!("{sys}, authorization {{ default_permissions {{}} }}"), false),
         ("accounts { SYS { users: [{user: s}] }, A {} }, system_account: SYS".to_owned(), false),
         ("accounts { A { users: [{user: s}] } }".to_owned(), false),
     ] {

@@ -186,6 +186,11 @@ impl Overrides {
         let token = self.token.clone().filter(|token| !token.is_empty());
         let username = self.username.clone().filter(|name| !name.is_empty());
         if token.is_none() && username.is_none() {
+            if self.password.as_ref().is_some_and(|password| !password.is_empty()) {
+                errors.push(Diagnostic::general(
+                    "flag -pass has no effect without -user: add -user, or remove -pass",
+                ));
+            }
             return;
         }
         if matches!(options.authorization.credentials, Credentials::Users(_)) {

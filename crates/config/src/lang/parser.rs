@@ -199,17 +199,27 @@ impl Parser<'_, '_, '_> {
     fn value(&mut self) -> Result<Value, Diagnostic> {
         let position = self.lexer.position();
         self.context.count(1, &position)?;
+        let mut suffixed = None;
         let kind = match self.lexer.peek() {
             None => return Err(self.lexer.error("expected a value but found the end of the file")),
             Some('{') => self.nested(&position, |parser| parser.map(&position))?,
             Some('[') => self.nested(&position, |parser| parser.array(&position))?,
             Some(_) => match self.lexer.word()? {
                 Word::Quoted(text) => Kind::String(text),
-                Word::Bare(word) => classify(&word).map_err(|message| Diagnostic::at(&position, message))?,
-                Word::Variable(name) => self.variable(&name, &position)?,
+                Word::Bare(word) => {
+                    let kind = classify(&word).map_err(|message| Diagnostic::at(&position, message))?;
+                    if matches!(kind, Kind::Integer(_)) && word.ends_with(char::is_alphabetic) {
+                        suffixed = Some(word.into());
+                    }
+                    kind
+                }
+                Word::Variable(name) => {
+                    let value = self.variable(&name, &position)?;
+                    return Ok(Value { position, ..value });
+                }
             },
         };
-        Ok(Value { kind, position })
+        Ok(Value { kind, position, suffixed })
     }
 
     fn nested(
@@ -267,7 +277,7 @@ impl Parser<'_, '_, '_> {
     }
 
     /// The value of a variable: from the innermost map outwards, then from the environment.
-    fn variable(&mut self, name: &str, position: &Position) -> Result<Kind, Diagnostic> {
+    fn variable(&mut self, name: &str, position: &Position) -> Result<Value, Diagnostic> {
         let found = self.scopes.iter_mut().rev().find_map(|scope| scope.entry_mut(name));
         if let Some(entry) = found {
             entry.is_referenced = true;
@@ -279,12 +289,12 @@ impl Parser<'_, '_, '_> {
             }
             // Counted before the copy is made.
             self.context.count(values, position)?;
-            return Ok(entry.value.kind.clone());
+            return Ok(entry.value.clone());
         }
         self.environment_variable(name, position)
     }
 
-    fn environment_variable(&mut self, name: &str, position: &Position) -> Result<Kind, Diagnostic> {
+    fn environment_variable(&mut self, name: &str, position: &Position) -> Result<Value, Diagnostic> {
         let context = &mut *self.context;
         let Some(text) = context.source.env(name) else {
             let line = position.line;
@@ -297,17 +307,17 @@ impl Parser<'_, '_, '_> {
         }
         if text.trim().is_empty() {
             context.empty_variable = Some(name.into());
-            return Ok(Kind::String(String::new()));
+            return Ok("".into());
         }
         if text.starts_with('#') {
-            return Ok(Kind::String(text.trim_end().into()));
+            return Ok(text.trim_end().into());
         }
         context.environment.push(name.into());
         let lexer = Lexer::new(self.lexer.file(), &text);
         let mut inner = Parser { lexer, scopes: Vec::new(), spliced: None, context };
         let result = inner.variable_value(self.spliced.as_mut(), position);
         self.context.environment.pop();
-        result.map(|value| value.kind).map_err(|error| {
+        result.map_err(|error| {
             let line = position.line;
             let message = format!(
                 "variable reference for '{name}' on line {line} could not be parsed: {}",

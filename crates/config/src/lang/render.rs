@@ -49,7 +49,10 @@ fn write_value(value: &Value, level: usize, text: &mut String) {
             text.push(']');
         }
         Kind::String(string) => write_quoted(string, text),
-        Kind::Integer(number) => push(text, format_args!("{number}")),
+        Kind::Integer(number) => match &value.suffixed {
+            Some(written) => text.push_str(written),
+            None => push(text, format_args!("{number}")),
+        },
         Kind::Float(number) => {
             let written = number.to_string();
             text.push_str(&written);

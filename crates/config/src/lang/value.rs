@@ -14,6 +14,8 @@ pub struct Value {
     pub kind: Kind,
     /// Where it begins.
     pub position: Position,
+    /// The text of an integer with a suffix. `2m` is two million as a size, but two minutes as a duration.
+    pub(crate) suffixed: Option<Box<str>>,
 }
 
 /// The kinds of value.
@@ -191,6 +193,11 @@ impl Value {
         }
     }
 
+    /// The text to parse where a duration is expected: a string, or an integer with a suffix.
+    pub(crate) fn as_duration_text(&self) -> Option<&str> {
+        self.as_str().or(self.suffixed.as_deref())
+    }
+
     /// The text, if it is a string.
     pub fn as_str(&self) -> Option<&str> {
         match &self.kind {
@@ -234,7 +241,7 @@ impl Kind {
 
 impl From<Kind> for Value {
     fn from(kind: Kind) -> Self {
-        Self { kind, position: Position::default() }
+        Self { kind, position: Position::default(), suffixed: None }
     }
 }
 

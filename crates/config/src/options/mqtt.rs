@@ -26,7 +26,7 @@ options! {
         key ["authorization", "authentication"], RESTART, ["map", ""]
             => credentials: Credentials = Credentials::Open
             => auth_timeout: Option<Duration>;
-        /// User of MQTT clients without credentials.
+        /// User of clients without credentials on the MQTT port.
         key ["no_auth_user"], RESTART, ["string", ""]
             => no_auth_user: Option<String>, read: Field::optional_string;
         /// Time after which an unacknowledged message is sent again. Applies to new subscriptions.

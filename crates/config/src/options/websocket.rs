@@ -72,6 +72,11 @@ impl WebSocket {
         self.handshake_timeout.unwrap_or(HANDSHAKE_TIMEOUT_DEFAULT)
     }
 
+    /// Whether `allowed_origins` has the origin in this `Origin` header.
+    pub fn lists(&self, origin: &str) -> bool {
+        Origin::parse(origin).is_some_and(|origin| self.allowed_origins.contains(&origin))
+    }
+
     /// Time for a client to send CONNECT, given the `timeout` of the server's `authorization`.
     pub fn effective_auth_timeout(&self, server: Option<Duration>) -> Duration {
         self.auth_timeout.or(server).unwrap_or(AUTH_TIMEOUT_DEFAULT)

@@ -245,8 +245,8 @@ const CLUSTER: &[Key] = &[
     key(Section::ClusterAuthorization, "password", &["pass"], BLOCK, ["string", "", "Its password, plain or bcrypt."]),
     key(Section::ClusterAuthorization, "timeout", &[], BLOCK, ["seconds or duration", "2s, or 1s more than the TLS timeout", "Authentication timeout."]),
     key(Section::ClusterAuthorization, "permissions", &["default_permissions", "default_permission"], BLOCK, ["map", "", "Deprecated form of `cluster.permissions`."]),
-    optional(Section::ClusterAuthorization, "proxy_required", &[], BLOCK, ["boolean", "false", "Ignored with a warning."]),
     // These have error texts of their own.
+    optional(Section::ClusterAuthorization, "proxy_required", &[], BLOCK, ["", "", "Refused."]),
     key(Section::ClusterAuthorization, "token", &[], BLOCK, ["", "", "Refused."]),
     key(Section::ClusterAuthorization, "users", &[], BLOCK, ["", "", "Refused."]),
     optional(Section::ClusterAuthorization, "auth_callout", &["auth_hook"], BLOCK, ["", "", "Refused."]),

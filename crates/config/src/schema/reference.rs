@@ -60,8 +60,8 @@ const PREFACE: &str = "\
 Generated from the declarations in `crates/config`; do not edit.
 
 Keys are case-insensitive. In the *Reload* column, **hot** options can be reloaded, and changing a **restart** option
-makes a reload fail. An empty cell inherits from the enclosing block. Quote
-[durations](../guides/quick-start.md#configuration-files): without quotes, `2m` is the number two million.
+makes a reload fail. An empty cell inherits from the enclosing block. The
+[quick start](../guides/quick-start.md#configuration-files) shows how to write durations and sizes.
 
 ## Account hashes
 

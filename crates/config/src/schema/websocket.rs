@@ -12,7 +12,7 @@ pub(super) const KEYS: &[Key] = &[
     key(Section::WebSocket, "tls", &[], HOT, ["map", "", "TLS settings. Required unless `no_tls` is set. Adding or removing the block needs a restart."]),
     key(Section::WebSocket, "no_tls", &[], RESTART, ["boolean", "false", "Allow a listener without TLS."]),
     key(Section::WebSocket, "same_origin", &[], RESTART, ["boolean", "false", "The Origin header must match the Host header."]),
-    key(Section::WebSocket, "allowed_origins", &["allowed_origin", "allow_origins", "allow_origin", "origins", "origin"], RESTART, ["URL or list", "all", "Accepted values of the Origin header."]),
+    key(Section::WebSocket, "allowed_origins", &["allowed_origin", "allow_origins", "allow_origin", "origins", "origin"], RESTART, ["URL or list", "", "The only origins whose pages may connect. Without it, pages of other origins need credentials in CONNECT."]),
     key(Section::WebSocket, "handshake_timeout", &[], RESTART, ["seconds or duration", "10s", "Time for the TLS handshake and the upgrade request."]),
     key(Section::WebSocket, "compression", &["compress"], RESTART, ["boolean", "false", "Allow permessage-deflate."]),
     key(Section::WebSocket, "authorization", &["authentication"], RESTART, ["map", "", "Credentials for WebSocket clients, instead of the server's."]),

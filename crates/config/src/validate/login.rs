@@ -11,10 +11,7 @@ impl Checker<'_> {
             self.error("default_sentinel", "default sentinel requires operators and accounts");
         }
         if !trust.is_enabled() {
-            if trust.resolver.is_some() {
-                self.warn("resolver", "resolver has no effect without operator or trusted_keys");
-            }
-            return;
+            return self.resolver_without_operator();
         }
         let path = if trust.operators.is_empty() { "trusted_keys" } else { "operator" };
         let signers = trust.operators.iter().flat_map(TrustedOperator::account_signers);
@@ -62,6 +59,19 @@ impl Checker<'_> {
                 self.error(path, format!("operator {}: {message}", operator.key));
             }
         }
+    }
+
+    /// Without an operator no JWT is checked, so a server that needs no other login would admit everyone.
+    fn resolver_without_operator(&mut self) {
+        let trust = &self.options.trust;
+        let keys = [
+            ("resolver", trust.resolver.is_some()),
+            ("resolver_preload", !trust.preload.is_empty()),
+            ("resolver_pinned_accounts", !trust.pinned_accounts.is_empty()),
+        ];
+        let Some((key, _)) = keys.into_iter().find(|(_, is_set)| *is_set) else { return };
+        let message = format!("{key} has no effect without an operator: add \"operator\", or remove {key}");
+        if self.options.is_auth_required() { self.warn(key, message) } else { self.error(key, message) }
     }
 
     pub(super) fn callout(&mut self) {

@@ -5,6 +5,7 @@ mod remotes;
 use std::collections::HashSet;
 
 use super::address::AddressParts;
+use super::authorization::PASSWORD_WITHOUT_USER;
 use super::{Report, cluster, is_public_key, set, shown_key, tls};
 use crate::Secret;
 use crate::field::Field;
@@ -90,8 +91,9 @@ fn authorization(field: &Field<'_>, report: &mut Report) -> LeafAuthorization {
     if !block.users.is_empty() && block.nkey.is_some() {
         report.error(field.position, "can not have a single nkey and a users array");
     }
-    if block.username.is_empty() && !block.password.is_empty() {
-        report.warn(field.position, "a password without a user does not enable authentication");
+    let has_user = !block.username.is_empty() || !block.users.is_empty() || block.nkey.is_some();
+    if !has_user && !block.password.is_empty() {
+        report.error(field.position, PASSWORD_WITHOUT_USER);
     }
     block
 }

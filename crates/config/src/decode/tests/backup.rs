@@ -104,7 +104,7 @@ fn mistakes_name_their_remedy() {
         ("region: 'eu/west'", "use a name such as eu-west-1"),
         ("interval: '9s'", "interval of 9s: use 10s to 24h"),
         ("interval: '2d'", "interval of 48h0m0s: use 10s to 24h"),
-        ("interval: 1m", "use a duration in quotes"),
+        ("interval: 60", "use a duration such as"),
         ("retention: '1w'", "\"1w\" is not a duration such as 90s, 12h or 7d"),
         ("retention: '-7d'", "\"-7d\" is not a duration"),
         ("retention: '59m'", "use at least 1h and two intervals"),

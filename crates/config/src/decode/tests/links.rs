@@ -118,7 +118,6 @@ fn options_without_effect_are_accepted_with_a_warning() {
     for text in [
         "accounts { A { jetstream { cluster_traffic: owner } } }",
         "tls { cert_file: c, key_file: k, allow_insecure_cipher_suites: true }",
-        "cluster { authorization { proxy_required: true } }",
         "jetstream: on\nmqtt { port: 1, consumer_replicas: 3 }",
     ] {
         assert!(warnings(text)[0].contains("has no effect"), "{text}");
