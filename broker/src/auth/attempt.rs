@@ -30,7 +30,7 @@ pub struct Attempt {
     pub library: Library,
 }
 
-/// The descriptive fields of CONNECT.
+/// The descriptive fields of CONNECT and of the WebSocket upgrade.
 #[derive(Debug, Clone, Default)]
 pub struct Library {
     /// `name`.
@@ -43,6 +43,8 @@ pub struct Library {
     pub protocol: i64,
     /// The client identifier of an MQTT client.
     pub mqtt_id: Option<String>,
+    /// The origin of a web page that is neither the listener's own nor in `allowed_origins`.
+    pub foreign_origin: Option<String>,
 }
 
 /// The reason for refusing a login or for ending a connection. The text is for the server log only.

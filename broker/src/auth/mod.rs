@@ -3,7 +3,7 @@
 //! An [`Attempt`] goes to exactly one backend: user JWTs in operator mode, OIDC, auth callout, or the
 //! configured users. That backend's refusal is final. In operator mode, a callout follows an accepted JWT.
 //! The leafnode listener may have users of its own, which replace all of these.
-//! Trusted proxies and connection types are checked here, for all backends.
+//! Trusted proxies, connection types and the origins of web pages are checked here, for all backends.
 
 mod account_source;
 mod attempt;
@@ -37,7 +37,7 @@ pub use permissions::lower_rules;
 pub use renew::Renewal;
 use users::Users;
 
-use crate::bus::Bus;
+use crate::bus::{Bus, Presented};
 use crate::transport::tls::check_pins;
 
 /// Added to the authentication timeout for the deadline of an attempt. Remote services have their own,
@@ -139,6 +139,10 @@ impl Authenticator {
         }
         let proxy = signature::proxy(attempt, &self.proxies)?;
         self.check_proxy(attempt.connection_type, proxy.as_ref())?;
+        let Presented { nkey, jwt, .. } = &*attempt.credentials;
+        if attempt.credentials.is_anonymous() && nkey.is_none() && jwt.is_none() {
+            refuse_foreign_page(attempt)?;
+        }
         let deadline = self.options.auth_timeout().saturating_add(QUEUE_TIME_MAX);
         let decision = tokio::time::timeout(deadline, self.decide(attempt, proxy.as_ref())).await;
         let grant = decision.map_err(|_| Refusal::Timeout)??.admit(attempt, proxy)?;
@@ -179,6 +183,9 @@ impl Authenticator {
             let login = self.check_user_jwt(attempt).await?;
             let callout = &login.account.claims.nats.authorization;
             if !callout.is_enabled() || callout.auth_users.contains(&login.claims.subject) {
+                if self.options.trust.default_sentinel.as_ref() == Some(login.token) {
+                    refuse_foreign_page(attempt)?;
+                }
                 return Ok(login.grant);
             }
             return self.call_out_to_account(&login, attempt, proxy).await;
@@ -187,6 +194,9 @@ impl Authenticator {
             return self.check_oidc(token).await;
         }
         let claim = self.users.find(attempt);
+        if claim.is_some_and(|claim| claim.is_proven) {
+            refuse_foreign_page(attempt)?;
+        }
         let verified = match (self.callout_for(attempt, claim), claim) {
             (Some(callout), _) => return self.call_out(callout, attempt, claim, proxy).await,
             (None, Some(claim)) => claim.verify(attempt, Occasion::Login).await,
@@ -218,6 +228,15 @@ impl Authenticator {
         };
         Ok(Grant { expires: Some(identity.expires), ..grant.clone() })
     }
+}
+
+/// Guards a login that needs no credentials in CONNECT. A page of any site could otherwise use the certificate of a
+/// visitor's browser, or its access to a private network.
+fn refuse_foreign_page(attempt: &Attempt) -> Result<(), Refusal> {
+    let Some(origin) = &attempt.library.foreign_origin else { return Ok(()) };
+    Err(Refusal::token(format_args!(
+        "a page of {origin:?} must log in with credentials of its own; to trust it, add it to websocket.allowed_origins"
+    )))
 }
 
 #[cfg(test)]

@@ -200,11 +200,21 @@ pub(super) fn tls_options(options: &Options, kind: ConnectionType) -> Option<&Tl
     }
 }
 
+/// Whether these are MQTT clients that log in like the other clients of the WebSocket port. `mqtt.no_auth_user` does not
+/// apply to them, because it would open a port that demands a login.
+fn has_login_of_websocket(options: &Options, kind: ConnectionType) -> bool {
+    kind == ConnectionType::MqttWebsocket
+        && options.mqtt.as_ref().is_some_and(|own| own.credentials == Credentials::Open)
+}
+
 /// The credentials and the `no_auth_user` that apply to a kind of connection.
 fn login_options(options: &Options, kind: ConnectionType) -> (&Credentials, &Option<String>) {
     let websocket = options.websocket.as_ref();
     let general = &options.authorization.credentials;
     let own = match kind {
+        ConnectionType::MqttWebsocket if has_login_of_websocket(options, kind) => {
+            return login_options(options, ConnectionType::Websocket);
+        }
         ConnectionType::Websocket => websocket.map(|own| (&own.credentials, &own.no_auth_user)),
         ConnectionType::Mqtt | ConnectionType::MqttWebsocket => {
             options.mqtt.as_ref().map(|own| (&own.credentials, &own.no_auth_user))
@@ -236,9 +246,11 @@ impl Listener {
         let named = named.filter(|_| is_leafnode(kind) && is_open && options.users().next().is_none());
         let grant =
             Grant::new(named.and_then(|name| accounts.get(name)).unwrap_or_else(|| accounts.global()));
+        let maps = |kind| tls_options(options, kind).is_some_and(|tls| tls.map);
         let mut listener = Self {
             no_auth_user: no_auth_user.clone(),
-            maps_certificates: tls_options(options, kind).is_some_and(|tls| tls.map),
+            maps_certificates: maps(kind)
+                || (has_login_of_websocket(options, kind) && maps(ConnectionType::Websocket)),
             ..Self::default()
         };
         match credentials {

@@ -38,6 +38,8 @@ pub struct WebSocketClient {
     pub pass_cookie: Option<Secret>,
     /// Value of the cookie that `token_cookie` names.
     pub token_cookie: Option<Secret>,
+    /// The origin of a page that is neither the listener's own nor in `allowed_origins`. Its cookies are left out.
+    pub foreign_origin: Option<String>,
     /// The address in `X-Forwarded-For`. For display only.
     pub forwarded_for: Option<IpAddr>,
 }

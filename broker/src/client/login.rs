@@ -35,6 +35,7 @@ pub(super) fn attempt(client: &Client, credentials: Arc<Presented>, protocol: i6
             lang: identity.lang.clone(),
             version: identity.version.clone(),
             protocol,
+            foreign_origin: identity.websocket.as_ref().and_then(|own| own.foreign_origin.clone()),
             mqtt_id: client.mqtt_id().map(str::to_owned),
         },
     }

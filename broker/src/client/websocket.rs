@@ -121,30 +121,40 @@ fn decide(
 ) -> Result<(Vec<u8>, (Framing, WebSocketClient)), Rejection> {
     let headers = options.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let (framing, response) = request.accept(options.compression, headers)?;
-    check_origin(request, options)?;
-    let cookie = |name: &Option<String>| request.cookie(name.as_deref()?);
+    let foreign_origin = check_origin(request, options)?;
+    let cookie =
+        |name: &Option<String>| request.cookie(name.as_deref()?).filter(|_| foreign_origin.is_none());
     let details = WebSocketClient {
         jwt_cookie: cookie(&options.cookies.jwt).map(Secret::new),
         user_cookie: cookie(&options.cookies.user).map(str::to_owned),
         pass_cookie: cookie(&options.cookies.password).map(Secret::new),
         token_cookie: cookie(&options.cookies.token).map(Secret::new),
         forwarded_for: request.forwarded_for(),
+        foreign_origin,
     };
     Ok((response, (framing, details)))
 }
 
+/// Returns the origin of a page that may connect, but only with credentials of its own.
+///
 /// A request without an origin passes: only browsers send one, and other clients could forge it.
-fn check_origin(request: &Request<'_>, options: &WebSocket) -> Result<(), Rejection> {
-    let Some(text) = request.origin() else { return Ok(()) };
-    let origin = Origin::parse(&text);
+fn check_origin(request: &Request<'_>, options: &WebSocket) -> Result<Option<String>, Rejection> {
+    let Some(text) = request.origin() else { return Ok(None) };
+    let (origin, has_tls) = (Origin::parse(&text), options.tls.is_some());
     let shown = || text.chars().take(256).collect();
-    let own = || Origin::from_authority(options.tls.is_some(), &request.host()?);
-    if options.same_origin && (origin.is_none() || origin != own()) {
+    let is_host = |is_https| {
+        origin.is_some() && origin == request.host().and_then(|host| Origin::from_authority(is_https, &host))
+    };
+    if options.same_origin && !is_host(has_tls) {
         return Err(Rejection::NotSameOrigin(shown()));
     }
-    let allowed = &options.allowed_origins;
-    if !allowed.is_empty() && !origin.is_some_and(|origin| allowed.contains(&origin)) {
-        return Err(Rejection::OriginNotListed(shown()));
+    // A proxy may have terminated TLS for a listener that has none.
+    let is_own = is_host(true) || is_host(has_tls);
+    if options.lists(&text) || (is_own && options.allowed_origins.is_empty()) {
+        Ok(None)
+    } else if options.allowed_origins.is_empty() && request.endpoint() != Endpoint::Leafnode {
+        Ok(Some(shown()))
+    } else {
+        Err(Rejection::OriginNotListed(shown()))
     }
-    Ok(())
 }

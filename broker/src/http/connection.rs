@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
-use hyper::header::{ACCESS_CONTROL_ALLOW_ORIGIN, CONTENT_TYPE, HeaderValue, LOCATION};
+use hyper::header::{ACCESS_CONTROL_ALLOW_ORIGIN, CONTENT_TYPE, HeaderValue, LOCATION, ORIGIN};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode, Uri};
@@ -71,7 +71,12 @@ async fn connection(service: Arc<HttpService>, stream: impl AsyncRead + AsyncWri
     let io = TokioIo::new(tokio::io::join(Escaped::new(input), output));
     let service = service_fn(move |request| {
         let (service, makers) = (Arc::clone(&service), makers.clone());
-        async move { Ok::<_, Infallible>(answer(service, makers, &request).await) }
+        async move {
+            let reader = trusted_origin(&service, &request);
+            let mut response = answer(service, makers, &request).await;
+            response.headers_mut().extend(reader.map(|origin| (ACCESS_CONTROL_ALLOW_ORIGIN, origin)));
+            Ok::<_, Infallible>(response)
+        }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -86,6 +91,14 @@ async fn connection(service: Arc<HttpService>, stream: impl AsyncRead + AsyncWri
         connection.as_mut().graceful_shutdown();
         let _ = timeout(FAREWELL, connection).await;
     }
+}
+
+/// The request's origin, if pages from there may read the response. Monitoring has no login, so any other site could
+/// read it through the browser of a visitor who reaches the port.
+fn trusted_origin(service: &HttpService, request: &Request<Incoming>) -> Option<HeaderValue> {
+    let origin = request.headers().get(ORIGIN)?;
+    let options = service.reporter.bus.options();
+    options.websocket.as_ref()?.lists(origin.to_str().ok()?).then(|| origin.clone())
 }
 
 async fn answer(
@@ -139,10 +152,6 @@ fn redirect(uri: &Uri) -> Option<Response<Full<Bytes>>> {
 fn respond(page: Page) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(Bytes::from(page.body)));
     *response.status_mut() = StatusCode::from_u16(page.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(page.content_type));
-    if page.content_type == pages::JSON {
-        headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
-    }
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(page.content_type));
     response
 }

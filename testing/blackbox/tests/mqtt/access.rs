@@ -8,7 +8,7 @@ use testkit::jwt::{Key, Operator, now, payload};
 use testkit::websocket::{BINARY, WebSocket, frame, request};
 use testkit::{Builder, Client, Server};
 
-use super::client::{Connect, Mqtt, QOS_1, QOS_2, RETAIN, publish};
+use super::client::{Connect, Mqtt, QOS_1, QOS_2, RETAIN, field, packet, publish};
 use super::{config, myelin, server};
 use crate::target;
 
@@ -322,19 +322,29 @@ async fn monitoring_and_events_name_the_client() {
 }
 
 #[tokio::test]
-async fn a_websocket_port_whose_login_does_not_cover_mqtt_is_reported() {
-    let users =
-        "authorization { users: [{user: all, password: p}, {user: web, password: p}] }, no_auth_user: all";
-    for (mqtt, websocket, top, gap) in [
-        ("", "authorization { token: t }", "", Some("websocket.authorization")),
-        ("authorization { token: m }", "authorization { token: t }", "", None),
-        ("", "no_auth_user: web", users, Some("the limits of websocket.no_auth_user")),
-        ("no_auth_user: web", "no_auth_user: web", users, None),
+async fn the_websocket_port_decides_the_login_unless_mqtt_has_credentials_of_its_own() {
+    let users = "authorization { users: [{user: all, password: p}
+        {user: web, password: p, permissions { subscribe: public }}] }";
+    let (token, own) = ("authorization { token: t }", "authorization { token: m }");
+    let (anonymous, user) = (Connect::clean(""), Connect::user);
+    for (mqtt, websocket, top, admitted, refused) in [
+        ("", token, "", user("any", "t"), anonymous),
+        ("", "authorization { user: u, password: w }", own, user("u", "w"), user("any", "m")),
+        (own, token, "", user("any", "m"), user("any", "t")),
+        ("no_auth_user: all", "", users, user("web", "p"), anonymous),
     ] {
         let block = format!("websocket {{ listen: \"127.0.0.1:-1\", no_tls: true, {websocket} }}");
-        let log = myelin(mqtt, &format!("{block}\n{top}")).await.log();
-        let reported =
-            log.split_once("on the WebSocket port without ").and_then(|(_, rest)| rest.split(',').next());
-        assert_eq!(reported, gap, "{mqtt}; {websocket}");
+        let server = myelin(mqtt, &format!("{block}\n{top}")).await;
+        assert_eq!(over_websocket(&server, admitted).await.0, [0x20, 2, 0, 0], "{mqtt}; {websocket}");
+        assert_eq!(over_websocket(&server, refused).await.0, [0x20, 2, 0, 5], "{mqtt}; {websocket}");
+        // The MQTT port is not affected.
+        let is_open = mqtt != own && top != own;
+        assert_eq!(anonymous.code(&server).await, Some(if is_open { 0 } else { 5 }), "{mqtt}; {websocket}");
     }
+    let block = WEBSOCKET.replace("no_tls", "no_auth_user: web, no_tls");
+    let server = myelin("", &format!("{block}{users}, no_auth_user: all")).await;
+    let (_, mut socket) = over_websocket(&server, anonymous).await;
+    let filters = [vec![0, 1], field("public"), vec![0], field("private"), vec![0]].concat();
+    socket.send(&frame(BINARY, &packet(0x82, &filters))).await;
+    assert_eq!(socket.next().await.unwrap().payload, [0x90, 4, 0, 1, 0, 0x80]);
 }

@@ -6,6 +6,7 @@ mod compression;
 mod console;
 mod frames;
 mod handshake;
+mod origins;
 mod tls;
 
 use serde_json::json;
