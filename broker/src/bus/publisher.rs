@@ -3,6 +3,7 @@
 //! Sending appends to the receivers' buffers; [`Publisher::flush`] then writes each buffer once. Other
 //! publishers rely on that flush, so the owner must call it before it blocks.
 
+mod exporters;
 mod held_queue;
 mod holds;
 mod ingress;

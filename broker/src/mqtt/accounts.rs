@@ -1,12 +1,13 @@
-//! The MQTT state of each account, created when its first client connects.
+//! The MQTT state of each account, created when its first client connects or an import brings its first message.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 
 use super::delayed_wills::DelayedWills;
 use super::registry::Registry;
+use super::releases::{self, Releases};
 use super::store::Store;
 use super::stream_watch::StreamWatch;
 use super::sweeper::Sweeper;
@@ -19,9 +20,19 @@ pub(super) struct AccountState {
     pub(super) store: Store,
     pub(super) registry: Arc<Registry>,
     pub(super) sweeper: Sweeper,
+    pub(super) releases: Releases,
+    pub(super) watch: Arc<StreamWatch>,
     pub(super) memory: Memory,
     /// Shared by all accounts.
     pub(super) wills: Arc<DelayedWills>,
+    all: Weak<Accounts>,
+}
+
+impl AccountState {
+    /// The state of another account. `None` once the server has stopped.
+    pub(super) fn of(&self, account: &Arc<Account>) -> Option<Arc<Self>> {
+        Some(self.all.upgrade()?.get(self.store.requests.bus(), account))
+    }
 }
 
 /// The state of all accounts.
@@ -33,11 +44,11 @@ pub(super) struct Accounts {
 }
 
 impl Accounts {
-    pub(super) fn new(wills: &Arc<DelayedWills>) -> Self {
-        Self { by_address: Mutex::default(), wills: Arc::clone(wills) }
+    pub(super) fn new(wills: &Arc<DelayedWills>) -> Arc<Self> {
+        Arc::new(Self { by_address: Mutex::default(), wills: Arc::clone(wills) })
     }
 
-    pub(super) fn get(&self, bus: &Arc<Bus>, account: &Arc<Account>) -> Arc<AccountState> {
+    pub(super) fn get(self: &Arc<Self>, bus: &Arc<Bus>, account: &Arc<Account>) -> Arc<AccountState> {
         let mut accounts = self.by_address.lock();
         let state = accounts.entry(Arc::as_ptr(account).addr()).or_insert_with(|| {
             let store = Store::new(bus, account);
@@ -46,11 +57,15 @@ impl Accounts {
                 store,
                 registry,
                 sweeper: Sweeper::default(),
+                releases: Releases::default(),
+                watch: StreamWatch::subscribe(bus, account),
                 memory: Memory::new(&bus.buffers.mqtt, &bus.buffers.outbound),
                 wills: Arc::clone(&self.wills),
+                all: Arc::downgrade(self),
             });
-            let (watch, watched) = (StreamWatch::subscribe(bus, account), Arc::clone(&state));
-            tokio::spawn(async move { watch.run(&watched.store, &watched.registry).await });
+            let watched = Arc::clone(&state);
+            tokio::spawn(async move { watched.watch.run(&watched.store, &watched.registry).await });
+            tokio::spawn(releases::run(Arc::clone(&state)));
             state
         });
         Arc::clone(state)

@@ -22,7 +22,7 @@ const CLIENT_ID_BYTES_MAX: usize = 1024;
 
 /// Returns the session of an authenticated client. It has not been loaded or acknowledged yet.
 pub(super) async fn admit(
-    (clients, accounts): (&Arc<ClientService>, &Accounts),
+    (clients, accounts): (&Arc<ClientService>, &Arc<Accounts>),
     client: &Arc<Client>,
     input: &mut Input,
     buffer: &mut ReadBuffer,

@@ -1,5 +1,7 @@
 //! Decides which streams store a message that a client has published.
 
+use std::borrow::Cow;
+
 use protocol::mqtt::Qos;
 use protocol::mqtt::sparkplug::{self, Kind};
 
@@ -12,18 +14,23 @@ pub(super) fn add_writes(publication: Publication<'_>, stamp: &Stamp<'_>, entry:
     if publication.qos != Qos::AtMostOnce {
         entry.write(Purpose::Store, publication.stored(stamp));
     }
-    let is_birth = sparkplug::kind(publication.subject) == Some(Kind::Birth);
-    let certificate = is_birth.then(|| [sparkplug::CERTIFICATES, publication.subject].concat());
-    // Sparkplug forbids RETAIN on a birth message, so such a message is neither retained nor certified.
-    let retained = match (&certificate, publication.retain) {
-        (None, true) => publication,
-        (Some(subject), false) => Publication { subject, retain: true, ..publication },
-        (None, false) | (Some(_), true) => return false,
-    };
-    let purpose = if retained.payload.is_empty() { Purpose::ClearRetained } else { Purpose::Store };
-    entry.write(purpose, retained.retained(stamp));
-    if is_birth && !retained.payload.is_empty() {
-        entry.deliveries.push(Owned::new(&[retained.subject], b"", retained.payload));
+    let Some(subject) = &retained_subject(publication) else { return false };
+    let purpose = if publication.payload.is_empty() { Purpose::ClearRetained } else { Purpose::Store };
+    entry.write(purpose, Publication { subject, retain: true, ..publication }.retained(stamp));
+    let is_certificate = !publication.retain;
+    if is_certificate && !publication.payload.is_empty() {
+        entry.deliveries.push(Owned::new(&[subject], b"", publication.payload));
     }
     true
+}
+
+/// The subject under which a message is retained: its own, or that of a Sparkplug birth certificate.
+pub(super) fn retained_subject(publication: Publication<'_>) -> Option<Cow<'_, [u8]>> {
+    let is_birth = sparkplug::kind(publication.subject) == Some(Kind::Birth);
+    // Sparkplug forbids RETAIN on a birth message, so such a message is neither retained nor certified.
+    match (is_birth, publication.retain) {
+        (false, true) => Some(publication.subject.into()),
+        (true, false) => Some([sparkplug::CERTIFICATES, publication.subject].concat().into()),
+        (false, false) | (true, true) => None,
+    }
 }

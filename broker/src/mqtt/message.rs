@@ -18,7 +18,8 @@ pub(super) const RETAINED: &str = "$MQTT.rmsgs.";
 /// The subject prefix of QoS 2 messages that wait for PUBREL.
 pub(super) const UNRELEASED: &str = "$MQTT.qos2.in.";
 
-const MESSAGE_ID: &str = "Nats-Msg-Id";
+/// The header by which a stream drops duplicates.
+pub(super) const MESSAGE_ID: &str = "Nats-Msg-Id";
 /// The seconds after which a stream deletes a message.
 pub(super) const TTL: &str = "Nats-TTL";
 const SUBJECT: &str = "Nmqtt-Subject";
@@ -190,6 +191,12 @@ impl<'a> Publication<'a> {
             header::find(&stored.hdrs, SUBJECT.as_bytes()).filter(|name| subject::is_literal(name))?;
         Some(Self { subject, qos: Qos::ExactlyOnce, retain: flags & 1 != 0, payload: &stored.data, metadata })
     }
+}
+
+/// The message ID with which a QoS 2 message that waits for PUBREL is forwarded.
+pub(super) fn release_id(unreleased: &StoredMessage) -> String {
+    // Sequences alone would repeat after the stream was recreated or restored.
+    format!("q2-{}-{}", unreleased.seq, unreleased.time)
 }
 
 /// The QoS and the message of a retained record. `None` for a deletion marker or an invalid record.

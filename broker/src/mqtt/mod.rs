@@ -11,6 +11,7 @@ mod connect;
 mod connection;
 mod consumers;
 mod delayed_wills;
+mod exporters;
 mod forward;
 mod group;
 mod mailbox;
@@ -21,9 +22,11 @@ mod pipeline;
 mod reader;
 mod record;
 mod registry;
+mod releases;
 mod requests;
 mod scan;
 mod session;
+mod session_domains;
 mod session_streams;
 mod sid;
 mod store;
@@ -32,7 +35,7 @@ mod sweeper;
 
 use std::sync::Arc;
 
-use config::options::{Credentials, Options};
+use config::options::Options;
 
 pub use self::delayed_wills::DelayedWills;
 use crate::base::memory_limit;
@@ -44,31 +47,11 @@ pub fn install(clients: &Arc<ClientService>) -> Arc<DelayedWills> {
     if clients.bus().options().mqtt.is_none() {
         return wills;
     }
-    if let Some(gap) = websocket_gap(&clients.bus().options()) {
-        tracing::warn!(
-            "MQTT clients can connect to /mqtt on the WebSocket port without {gap}, because the mqtt block \
-             decides how they log in; set the same there"
-        );
-    }
-    let accounts = Arc::new(accounts::Accounts::new(&wills));
+    let accounts = accounts::Accounts::new(&wills);
     clients.serve_mqtt(Box::new(move |clients, client, input| {
         tokio::spawn(connection::serve(clients, Arc::clone(&accounts), client, input));
     }));
     wills
-}
-
-/// The restriction of the `websocket` block that does not apply to MQTT clients on its port.
-fn websocket_gap(options: &Options) -> Option<&'static str> {
-    let (websocket, mqtt) = (options.websocket.as_ref()?, settings(options));
-    if mqtt.credentials != Credentials::Open {
-        None
-    } else if websocket.credentials != Credentials::Open {
-        Some("websocket.authorization")
-    } else {
-        let anonymous = mqtt.no_auth_user.as_ref().or(options.no_auth_user.as_ref());
-        let differs = |own: &String| anonymous.is_some_and(|anonymous| anonymous != own);
-        websocket.no_auth_user.as_ref().is_some_and(differs).then_some("the limits of websocket.no_auth_user")
-    }
 }
 
 /// The `mqtt` block of options that have one.

@@ -12,6 +12,7 @@ use api::error::jetstream::{ErrorCode, SUBJECT_FULL};
 use protocol::mqtt::{Ack, Reason};
 use tokio::sync::Notify;
 
+use super::accounts::AccountState;
 use super::close::quoted;
 use super::message::Owned;
 use super::requests::{self, PLAIN, Pending, RETRY_PAUSE, StoreError};
@@ -58,6 +59,8 @@ pub(super) enum Purpose {
 struct Write {
     request: Owned,
     purpose: Purpose,
+    /// The account whose stream takes it, if that is not the client's.
+    exporter: Option<Arc<AccountState>>,
     /// Requests that may yet be answered: the first, and one after a silence.
     pending: Vec<Pending>,
     attempts: u32,
@@ -68,9 +71,27 @@ struct Write {
 }
 
 impl Write {
-    /// Returns false if the request has no receiver.
+    /// Returns false if the request has no receiver, or has to wait.
     fn send(&mut self, sender: &mut Sender<'_>) -> bool {
-        let sent = sender.store.requests.send(sender.publisher, &self.request, PLAIN, Some(sender.wake));
+        let mut send =
+            |store: &Store| store.requests.send(sender.publisher, &self.request, PLAIN, Some(sender.wake));
+        let sent = match &self.exporter {
+            None => send(sender.store),
+            Some(exporter) => {
+                let exists = exporter.watch.exists();
+                if exists == Some(false) {
+                    // The copy is still sent, in case the advisory of a new stream was missed.
+                    sender.publisher.send_joined(exporter.store.requests.account(), self.request.message());
+                    self.ack = Some((0, false));
+                    return true;
+                }
+                let sent = exists.and_then(|_| send(&exporter.store));
+                if sent.is_none() {
+                    exporter.watch.poll();
+                }
+                sent
+            }
+        };
         let Some(sent) = sent else { return false };
         self.attempts += 1;
         self.pending.truncate(1);
@@ -135,11 +156,17 @@ impl Entry {
     }
 
     pub(super) fn write(&mut self, purpose: Purpose, request: Owned) {
+        self.write_in(None, purpose, request);
+    }
+
+    /// Like [`Self::write`], but in the account `exporter` if that is set.
+    pub(super) fn write_in(&mut self, exporter: Option<Arc<AccountState>>, purpose: Purpose, request: Owned) {
         self.writes.reserve_exact(1);
         let may_fail = self.may_fail && purpose != Purpose::Delete;
         self.writes.push(Write {
             request,
             purpose,
+            exporter,
             pending: Vec::new(),
             attempts: 0,
             ack: None,
@@ -219,8 +246,12 @@ impl Pipeline {
     }
 
     fn start(&mut self, entry: &mut Entry, sender: &mut Sender<'_>) {
-        if self.retry_at.is_none() && !entry.writes.iter_mut().all(|write| write.send(sender)) {
-            (self.retry_at, self.is_leaderless) = (Some(clock::now() + RETRY_PAUSE), true);
+        for write in &mut entry.writes {
+            if self.retry_at.is_none() && !write.send(sender) {
+                // An exporter's stream says nothing about the writes to the client's own.
+                (self.retry_at, self.is_leaderless) =
+                    (Some(clock::now() + RETRY_PAUSE), write.exporter.is_none());
+            }
         }
     }
 

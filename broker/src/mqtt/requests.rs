@@ -142,6 +142,20 @@ impl Requests {
         Self { bus: Arc::clone(bus), account: Arc::clone(account), reply_prefix, replies, calls }
     }
 
+    pub(super) const fn bus(&self) -> &Arc<Bus> {
+        &self.bus
+    }
+
+    pub(super) const fn account(&self) -> &Arc<Account> {
+        &self.account
+    }
+
+    /// Whether a request on this subject would have a receiver.
+    pub(super) fn has_receiver(&self, subject: &[u8]) -> bool {
+        let mut publisher = Publisher::new(Arc::clone(&self.bus));
+        self.map(subject).is_some_and(|subject| publisher.has_interest(&self.account, &subject))
+    }
+
     /// `js_api_timeout`.
     pub(super) fn timeout(&self) -> Duration {
         super::settings(&self.bus.options()).js_api_timeout

@@ -23,6 +23,7 @@ use serde_json::{Value, json};
 use super::consumers::Consumer;
 use super::message::{self, Owned};
 use super::requests::{PLAIN, Requests, StoreError};
+use super::session_domains::Domains;
 use crate::bus::{Account, Bus, Publisher};
 
 /// One record per session.
@@ -116,6 +117,8 @@ pub(super) struct Store {
     api_prefix: String,
     /// The JetStream domain, or empty.
     domain: String,
+    /// The subject prefixes of the session records of earlier domains.
+    former_domains: Mutex<Vec<String>>,
     /// Whether the streams are known to exist.
     is_ready: AtomicBool,
     /// Whether enabling TTLs was tried since then, and whether the streams accept them.
@@ -142,6 +145,7 @@ impl Store {
             account: account.name().to_owned(),
             api_prefix: named.map_or_else(|| "$JS.API.".to_owned(), |domain| format!("$JS.{domain}.API.")),
             domain: named.or(of_account).or(options.jetstream.domain.as_ref()).cloned().unwrap_or_default(),
+            former_domains: Mutex::default(),
             is_ready: AtomicBool::new(false),
             is_ttl_settled: AtomicBool::new(false),
             allows_ttl: AtomicBool::new(false),
@@ -168,7 +172,7 @@ impl Store {
         format!("$MQTT.sess.{}{separator}{hash}", self.domain)
     }
 
-    /// Creates the streams that are missing. Existing ones keep their configuration. `convert` runs if the stream of
+    /// Creates the streams that are missing. Existing ones keep their limits. `convert` runs if the stream of
     /// sessions was missing, before any client uses it. Returns true if this call has found that the stream of
     /// retained messages has sources.
     pub(super) async fn prepare(
@@ -193,6 +197,9 @@ impl Store {
             self.ensure_stream(RETAINED, below(message::RETAINED), latest),
             self.ensure_stream(UNRELEASED, below(message::UNRELEASED), first),
         )?;
+        if let Some(sessions) = &sessions {
+            self.follow_domain(sessions.config.clone()).await?;
+        }
         // Most accounts have nothing to convert, and may not be allowed to list their streams.
         if sessions.is_none()
             && let Err(error) = convert.await
@@ -204,6 +211,81 @@ impl Store {
         }
         self.is_ready.store(true, Relaxed);
         Ok(retained.is_some_and(|retained| retained.has_sources()))
+    }
+
+    /// Makes the stream of sessions take the records of the present domain, and notes the earlier ones.
+    async fn follow_domain(&self, mut config: Value) -> Result<(), StoreError> {
+        let Domains { subjects, former } = Domains::of(&config, &self.stored_session_subject(">"));
+        *self.former_domains.lock() = former;
+        let Some(subjects) = subjects else { return Ok(()) };
+        config["subjects"] = subjects.into();
+        match self.call::<IgnoredAny>(client::update_stream(SESSIONS, &config).read_as()).await {
+            // A stream that was created without a domain works as it is.
+            Err(error @ StoreError::Refused { .. }) if !error.is_transient() => {
+                tracing::warn!("Cannot add the domain to {SESSIONS} of account {:?}: {error}", self.account);
+                Ok(())
+            }
+            outcome => outcome.map(drop),
+        }
+    }
+
+    /// Learns of a domain that other servers have changed to, as during a rolling restart.
+    pub(super) async fn refresh_domains(&self) -> Result<(), StoreError> {
+        self.follow_domain(self.summary(SESSIONS).await?.config).await
+    }
+
+    /// Moves a session's records from other domains to the present one, where the newest of them all remains. Returns
+    /// whether there were any.
+    pub(super) async fn move_session(&self, hash: &str) -> Result<bool, StoreError> {
+        let prefixes = self.former_domains.lock().clone();
+        let mut records = Vec::new();
+        for prefix in prefixes {
+            records.extend(self.get(SESSIONS, Query::Last(&format!("{prefix}{hash}"))).await?);
+        }
+        let Some(newest) = records.iter().max_by_key(|record| record.seq) else { return Ok(false) };
+        let own = self.session(hash).await?.map_or(0, |own| own.seq);
+        if own < newest.seq {
+            // A conflict means that another connection has written a newer record.
+            self.save_session(hash, &newest.data, own, Save::Update).await?;
+        }
+        for record in records {
+            self.delete(SESSIONS, record.seq).await?;
+        }
+        Ok(true)
+    }
+
+    /// Whether the account's requests lead to any JetStream.
+    pub(super) fn is_reachable(&self) -> bool {
+        self.requests.has_receiver(self.message(&client::stream_info(MESSAGES)).subject())
+    }
+
+    /// Whether the stream of messages exists. `None` if JetStream cannot tell now.
+    pub(super) async fn has_message_stream(&self) -> Option<bool> {
+        let absent = [
+            ErrorCode::STREAM_NOT_FOUND,
+            ErrorCode::NOT_ENABLED,
+            ErrorCode::NOT_ENABLED_FOR_ACCOUNT,
+            ErrorCode::NO_ACCOUNT,
+        ];
+        let summary = optional(self.summary(MESSAGES).await, &absent).ok()?;
+        summary.iter().for_each(|summary| self.note_version(summary));
+        Some(summary.is_some())
+    }
+
+    /// Whether the stream of messages has stored this message ID within its `duplicate_window`. The question is a
+    /// publish that the stream either knows as a duplicate or refuses.
+    pub(super) async fn remembers(&self, subject: &[u8], id: &str) -> Result<bool, StoreError> {
+        // nats-server may remember the ID of a publish that it refuses, and would then drop the message itself.
+        if !self.is_upgraded() {
+            return Ok(false);
+        }
+        let headers = message::header_block(&[
+            (message::MESSAGE_ID, id.as_bytes()),
+            ("Nats-Expected-Last-Msg-Id", self.bus.event_id().as_bytes()),
+        ]);
+        let question = Owned::new(&[message::MESSAGES.as_bytes(), subject], &headers, b"");
+        let ack = self.requests.call::<PubAck>(&question, PLAIN).await;
+        Ok(optional(ack, &[ErrorCode::STREAM_WRONG_LAST_MSG_ID])?.is_some_and(|ack| ack.duplicate))
     }
 
     /// Makes the next connection look for missing streams.
@@ -306,9 +388,13 @@ impl Store {
     fn note_stream(&self, name: &str, summary: &Summary) {
         if name == MESSAGES {
             self.messages_history.lock().get_or_insert_with(|| summary.history());
-            self.is_upgraded
-                .fetch_or(summary.config["metadata"][metadata::CLUSTER_VERSION].is_string(), Relaxed);
+            self.note_version(summary);
         }
+    }
+
+    fn note_version(&self, messages: &Summary) {
+        self.is_upgraded
+            .fetch_or(messages.config["metadata"][metadata::CLUSTER_VERSION].is_string(), Relaxed);
     }
 
     /// Whether the stream of messages has begun another history since the last call, or since its first use.

@@ -336,7 +336,13 @@ impl<'c, 'd> Crossing<'c, 'd> {
         if let Some(trace) = &mut self.trace {
             trace.record_stream_export(&leaf.account, &subject);
         }
-        let message = self.dispatch.message;
+        let (Import::Shadow(shadow), message) = (import, self.dispatch.message) else { return false };
+        let marked = mqtt_copy::mark_unstored(shadow, &shadow.original().sink, &message, &subject);
+        let message = marked.as_ref().map_or(message, |(payload, header_len)| Message {
+            header_len: *header_len,
+            payload,
+            ..message
+        });
         self.is_trace_only()
             || within(self.dispatch, &leaf.account, &subject, message).forward_untraced(&link, queues)
     }

@@ -9,7 +9,7 @@ mod cycles;
 mod default_domain;
 pub mod deliver;
 mod imports;
-pub(super) mod mqtt_copy;
+pub mod mqtt_copy;
 pub(super) mod request_info;
 mod spec;
 pub mod system_imports;

@@ -1,8 +1,8 @@
-//! Stores MQTT messages that cross a service import, for the QoS 1 and 2 subscriptions of the exporting account.
+//! Tells MQTT subscriptions with QoS 1 or 2 whether their account stores a message that has crossed an import.
 //!
-//! The publisher's acknowledgement does not wait for that copy, so the exporter's stream cannot hold it up. If the
-//! stream takes no copy, the subscriptions get the live message with QoS 0. So do those of MQTT 5 behind a stream
-//! import, which delivers to each subscription separately.
+//! If it does not, they get the live message with QoS 0. That is always so behind a stream import, unless the stored
+//! copies are imported too. Behind a service import, the session of the publisher stores a copy and waits for it
+//! (`mqtt::exporters`). The copy of a message that the server publishes is sent from here, because no ack depends on it.
 
 use codec::header;
 use protocol::mqtt::headers::Metadata;
@@ -16,8 +16,8 @@ use crate::bus::{Account, Message, MqttClient, Origin, Sink};
 /// Says whether the account has a stored copy of this live message. Each import sets it anew.
 const STORED: &[u8] = b"Nmqtt-Stored";
 
-/// Stores the message under `subject` in `exporter`, if a local MQTT client has published it. Returns the payload and
-/// header length of the live message, or `None` if it has QoS 0.
+/// Marks a message that crosses a service import to `subject` in `exporter`, and stores it there if the server has
+/// published it. Returns the payload and header length of the live message, or `None` if it has QoS 0.
 #[inline]
 pub(super) fn store(
     dispatch: &mut Dispatch<'_>,
@@ -39,19 +39,25 @@ pub(super) fn store(
         return None;
     }
     // The copy of a request would lack the reply subject, which is the only way back to the importing account.
-    let is_copied = is_from_mqtt && message.reply.is_none() && {
+    let mut is_copied = is_from_mqtt && message.reply.is_none();
+    if is_copied && matches!(dispatch.origin, Origin::Internal) {
         let retain = mqtt::headers::is_retained(message.headers());
         let mut headers = Metadata::read(message.headers()).live_block(qos, retain).into_owned();
-        mqtt::headers::remove_user_property(&mut headers, request_info::NAME);
+        remove_request_info(&mut headers);
         let subject = &stored_subject(subject);
         let payload = &[&headers, &message.payload[message.header_len..]].concat();
-        dispatch.send_in(exporter, Message { subject, reply: None, header_len: headers.len(), payload })
-    };
+        is_copied =
+            dispatch.send_in(exporter, Message { subject, reply: None, header_len: headers.len(), payload });
+    }
     Some(header::trace::set(message.payload, message.header_len, STORED, if is_copied { b"1" } else { b"0" }))
 }
 
+/// Removes a user property from the headers of a copy that would pass for the server's description of the publisher.
+pub fn remove_request_info(headers: &mut Vec<u8>) {
+    mqtt::headers::remove_user_property(headers, request_info::NAME);
+}
+
 /// The payload and header length of a message that crosses a stream import as `local`, if no copy follows it.
-/// Subscriptions of MQTT 3.1.1 with QoS 1 or 2 do not get such a message, as on nats-server.
 #[inline]
 pub(super) fn mark_unstored(
     shadow: &Shadow<Sink>,
@@ -59,9 +65,12 @@ pub(super) fn mark_unstored(
     message: &Message<'_>,
     local: &[u8],
 ) -> Option<(Vec<u8>, usize)> {
-    let Sink::Client(client) = receiver else { return None };
-    let waits =
-        client.mqtt.as_ref()?.encoder().is_5() && mqtt::headers::qos(message.headers()) != Qos::AtMostOnce;
+    let may_be_mqtt = match receiver {
+        Sink::Client(client) => client.mqtt.is_some(),
+        Sink::Link(_) => true,
+        Sink::Handler(_) | Sink::Import(_) => false,
+    };
+    let waits = may_be_mqtt && mqtt::headers::qos(message.headers()) != Qos::AtMostOnce;
     // An import of `>` brings the copy too.
     (waits && !shadow.also_imports(&stored_subject(message.subject), &stored_subject(local)))
         .then(|| header::trace::set(message.payload, message.header_len, STORED, b"0"))

@@ -108,6 +108,7 @@ impl Session {
         if store.prepare(Box::pin(session_streams::convert(store))).await? {
             sweeper::start(&self.cx.account);
         }
+        Box::pin(super::releases::catch_up(&self.cx.account)).await;
         if let Some(will) = &self.will {
             will::check_will(&self.cx, will)?;
         }

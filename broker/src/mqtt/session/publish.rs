@@ -2,7 +2,7 @@
 //!
 //! A persistent session stores a QoS 2 message under its packet identifier, and forwards it on PUBREL with a
 //! message id made from that copy's position. The copy is deleted only afterwards, so a PUBREL that is repeated
-//! on another server neither loses nor duplicates the message. A clean session cannot be resumed, so it forwards
+//! on another server neither loses nor duplicates the message; `releases` deletes it if that was interrupted. A clean session cannot be resumed, so it forwards
 //! the message at once and remembers only the identifier. So does the answer to a NATS request, since the
 //! permission for it ends with the connection too.
 
@@ -21,11 +21,11 @@ use super::responses::Responses;
 use crate::bus::Message;
 use crate::mqtt::aliases::Aliases;
 use crate::mqtt::close::Close;
-use crate::mqtt::forward;
-use crate::mqtt::message::{Publication, Stamp, UNRELEASED};
+use crate::mqtt::message::{Publication, Stamp, UNRELEASED, release_id};
 use crate::mqtt::pipeline::{ENTRIES_MAX, Entry, Pipeline, Purpose, Reply, Sender, Step};
 use crate::mqtt::reader::Reader;
 use crate::mqtt::store::{self, Query};
+use crate::mqtt::{exporters, forward};
 
 /// The messages that were read ahead for PUBREL packets, in the order of the packets.
 #[derive(Debug)]
@@ -177,6 +177,15 @@ impl Inbound {
         let stamp = Stamp { id, server: &store.server, user, allows_ttl: store.allows_ttl() };
         let is_retained = forward::add_writes(publication, &stamp, entry);
         let live = publication.live().with_reply(self.responses.reply_subject(cx, publication.metadata));
+        // The copy of a request would lack the reply subject, which is the only way back from an exporting account.
+        if publication.qos != Qos::AtMostOnce && live.message().reply.is_none() {
+            for destination in
+                exporters::destinations(&cx.account, &mut cx.publisher, publication.subject, id)
+            {
+                let copy = destination.copy(publication);
+                entry.write_in(Some(destination.exporter), Purpose::Store, copy);
+            }
+        }
         if is_retained || entry.released.is_some() || self.pipeline.holds_deliveries() {
             entry.deliveries.push(live);
         } else {
@@ -193,8 +202,7 @@ impl Inbound {
         }
         if let Some(stored) = self.unreleased_message(cx, id, input).await? {
             entry.released = Some(stored.seq);
-            // Sequences alone would repeat after the stream was recreated or restored.
-            let message_id = format!("q2-{}-{}", stored.seq, stored.time);
+            let message_id = release_id(&stored);
             match Publication::from_unreleased(&stored, &Metadata::read(&stored.hdrs)) {
                 // Permissions may have changed, and another user may have stored it.
                 Some(publication)

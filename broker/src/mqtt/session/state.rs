@@ -59,9 +59,16 @@ impl StoredSession {
 
     /// Writes the record as this connection's. If an earlier session continues, returns its QoS 1 identifiers.
     pub(super) async fn claim(&mut self, cx: &mut Context) -> Result<Option<Unacknowledged>, Close> {
+        cx.account.store.move_session(&self.seat.hash).await?;
         let mut unacknowledged = None;
         for _ in 0..ATTEMPTS_MAX {
             let (previous, mut stored) = self.load(cx).await?;
+            if previous == 0 && !cx.connect_options.clean_start {
+                cx.account.store.refresh_domains().await?;
+                if cx.account.store.move_session(&self.seat.hash).await? {
+                    continue;
+                }
+            }
             // An attempt whose reply was lost has done its work, but is repeated for the announcement.
             if stored.as_ref().is_none_or(|stored| stored.owner != cx.record.owner) {
                 let continues = match &stored {
