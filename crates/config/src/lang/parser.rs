@@ -22,6 +22,9 @@ const ENV_DEPTH_MAX: usize = 8;
 const PROTECTING_KEYS: [&str; 9] =
     ["token", "user", "username", "pass", "password", "key", "ek", "encryption_key", "ca_file"];
 
+/// Keys by which an `authorization` block demands a login.
+const LOGIN_KEYS: [&str; 7] = ["user", "username", "token", "users", "nkey", "auth_callout", "auth_hook"];
+
 /// Parses a text that comes from no file; includes are relative to the working directory.
 pub fn parse(text: &str, source: &dyn Source) -> Result<Value, Diagnostic> {
     Context::new(source).file("", text).map(Value::from)
@@ -170,9 +173,27 @@ impl Parser<'_, '_, '_> {
             return Err(Diagnostic::at(&value.position, message));
         }
         let entry = Entry { key_position: key.position, value, is_referenced: false };
-        if let Some(scope) = self.scopes.last_mut() {
-            scope.insert_entry(key.text, entry);
+        self.insert(key.text, entry)
+    }
+
+    /// Adds an entry to the innermost map. It replaces an earlier one, unless that would drop a login by mistake.
+    fn insert(&mut self, key: String, entry: Entry) -> Result<(), Diagnostic> {
+        let Some(scope) = self.scopes.last_mut() else { return Ok(()) };
+        // `None` for an empty block, which turns the login off on purpose.
+        let has_login = |entry: &Entry| {
+            let block = entry.value.as_map().filter(|block| !block.is_empty())?;
+            Some(block.iter().any(|(key, _)| LOGIN_KEYS.contains(&key.to_ascii_lowercase().as_str())))
+        };
+        if let Some(earlier) = scope.entry(&key).filter(|_| key.eq_ignore_ascii_case("authorization"))
+            && (has_login(earlier), has_login(&entry)) == (Some(true), Some(false))
+        {
+            let message = format!(
+                "this {key} block has no login, and would replace the one at {}: merge the two",
+                earlier.key_position
+            );
+            return Err(Diagnostic::at(&entry.key_position, message));
         }
+        scope.insert_entry(key, entry);
         Ok(())
     }
 
@@ -385,12 +406,6 @@ impl Parser<'_, '_, '_> {
         // An included file starts at its own level, but what it nests counts together with what nests it.
         let result = context.file(&path, &text);
         context.including.pop();
-        let included = result?;
-        if let Some(scope) = self.scopes.last_mut() {
-            for (key, entry) in included {
-                scope.insert_entry(key, entry);
-            }
-        }
-        Ok(())
+        result?.into_iter().try_for_each(|(key, entry)| self.insert(key, entry))
     }
 }

@@ -19,7 +19,9 @@ const ROUNDS: u64 = 8;
 fn config(cipher: &str, keys: &[&str]) -> String {
     let names = ["key", "prev_key"];
     let keys: String = names.iter().zip(keys).map(|(name, key)| format!(", {name}: \"{key}\"")).collect();
-    format!("server_name: js\njetstream {{ store_dir: \"%DIR%/js\", cipher: {cipher}{keys} }}\n")
+    // A cipher without a key would be refused before the store is opened.
+    let cipher = if keys.is_empty() { String::new() } else { format!(", cipher: {cipher}") };
+    format!("server_name: js\njetstream {{ store_dir: \"%DIR%/js\"{cipher}{keys} }}\n")
 }
 
 async fn fill(js: &mut JetStream, from: u64, to: u64) {

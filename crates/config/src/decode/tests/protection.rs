@@ -40,6 +40,15 @@ fn a_protection_without_effect_is_refused_with_its_line_and_remedy() {
 }
 
 #[test]
+fn a_second_authorization_block_cannot_drop_the_login_of_the_first() {
+    let after_a_token = |block: &str| format!("authorization {{ token: t }}\nauthorization {{ {block} }}");
+    let error = parse(&after_a_token("timeout: 5"), &Nothing).unwrap_err().to_string();
+    assert!(error.starts_with(":2:1: ") && error.ends_with("at :1:1: merge the two"), "{error}");
+    assert!(options(&after_a_token("user: u, password: p")).is_auth_required());
+    assert!(!options(&after_a_token("")).is_auth_required());
+}
+
+#[test]
 fn a_password_flag_needs_a_user() {
     let overrides = crate::flags::parse_args(&["--pass", "p"]).unwrap().overrides;
     let found = crate::load(&Nothing, None, &overrides).unwrap_err();
