@@ -4,7 +4,6 @@ use crd::conditions::{ConditionType, Finding, Reason, Status, finding};
 use crd::nats_cluster::status as report;
 
 use super::backup::bootstrap;
-use super::defaults::Defaults;
 use super::observed::Observed;
 use super::outcome::Outcome;
 use super::{config, membership, pki, rollout, storage, workload};
@@ -38,10 +37,7 @@ pub fn findings(
         ready = finding(ConditionType::Ready, false, Reason::Degraded, &validity.message);
     }
     let mut all = vec![ready, reconciled, stalled, available, progressing];
-    let is_applied = outcome.error.is_none() && applied.as_ref().is_some_and(|it| it.status == Status::True);
     all.extend(applied);
-    let spec = &observed.cluster.spec;
-    all.push(Defaults::of_cluster(observed.cluster).condition(spec, spec, is_applied));
     all.push(
         pki::peers::warning(observed.cluster)
             .filter(|_| validity.reason == Reason::Valid)

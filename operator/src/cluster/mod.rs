@@ -7,7 +7,6 @@ pub mod backup;
 pub mod conditions;
 pub mod config;
 pub mod controller;
-pub mod defaults;
 pub mod deletion;
 pub mod links;
 pub mod membership;

@@ -77,7 +77,6 @@ fn event(old: Option<&Condition>, finding: &Finding) -> Option<Event> {
             ConditionType::CertificatesValid
             | ConditionType::JetStreamHealthy
             | ConditionType::FaultTolerant
-            | ConditionType::SafeDefaults
             | ConditionType::ClocksSynchronized
             | ConditionType::ServerNamesUnique
             | ConditionType::BackupHealthy

@@ -41,7 +41,7 @@ names! {
     ConditionType {
         Ready, Reconciled, Stalled, Paused, Available, Progressing, ConfigApplied, CertificatesValid,
         JetStreamHealthy, StorageExpanded, LinksConnected, Synced, Healthy, Connected, ScalingActive,
-        MetricsAvailable, Active, DataLost, FaultTolerant, SafeDefaults, ClocksSynchronized,
+        MetricsAvailable, Active, DataLost, FaultTolerant, ClocksSynchronized,
         DisksResponsive, BackupHealthy, ServerNamesUnique, CopiesReviewed, SettingsPlausible,
     }
 }
@@ -52,7 +52,7 @@ names! {
         // All kinds
         Ready, Success, Progressing, Paused, Active, Failed, Degraded, Errored, Deleting, InvalidSpec,
         ApiError, Conflict, Timeout, Unknown, Unreachable, OwnedByOther, Protected, LimitsExceeded,
-        CurrentDefaults, LegacyDefaults, Plausible, LikelyMistake,
+        Plausible, LikelyMistake,
         // References
         SecretMissing, SecretInvalid, ConfigMapMissing, ClusterMissing, ClusterNotReady, AccountMissing,
         AccountNotReady, GrantMissing, UnsupportedAuthMode,

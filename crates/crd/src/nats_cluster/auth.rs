@@ -255,17 +255,6 @@ pub struct Permissions {
     pub allow_responses: Option<AllowResponses>,
 }
 
-impl Permissions {
-    /// Removes the empty `allow` lists, so that they allow everything. Returns whether there was one.
-    pub fn remove_empty_allow_lists(&mut self) -> bool {
-        let mut had_one = false;
-        for rules in self.publish.iter_mut().chain(&mut self.subscribe) {
-            had_one |= rules.allow.take_if(|subjects| subjects.is_empty()).is_some();
-        }
-        had_one
-    }
-}
-
 /// A kind of listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ConnectionType {

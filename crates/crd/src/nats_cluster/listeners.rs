@@ -310,19 +310,12 @@ impl Default for Routes {
 }
 
 impl Routes {
-    /// Whether routes need a password that the spec does not decide about: a route certificate proves membership only
-    /// if the CA is the cluster's own.
-    #[must_use]
-    pub fn needs_default_password(&self) -> bool {
-        let has_own_ca = self.tls.as_ref().is_none_or(|tls| tls.builtin.is_some());
-        !has_own_ca && self.auth_secret_ref.is_none() && self.generate_password.is_none()
-    }
-
-    /// Whether the operator generates the route password.
+    /// Whether the operator generates the route password. By default it does unless the CA is the cluster's own, because
+    /// only then a route certificate proves membership.
     #[must_use]
     pub fn generates_password(&self) -> bool {
-        self.needs_default_password()
-            || (self.auth_secret_ref.is_none() && self.generate_password == Some(true))
+        let has_own_ca = self.tls.as_ref().is_none_or(|tls| tls.builtin.is_some());
+        self.auth_secret_ref.is_none() && self.generate_password.unwrap_or(!has_own_ca)
     }
 }
 

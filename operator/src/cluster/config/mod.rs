@@ -26,7 +26,6 @@ use crd::nats_cluster::validate::SpecError;
 use k8s_openapi::api::core::v1::Secret;
 use material::Material;
 
-use super::defaults::Defaults;
 use super::observed::Observed;
 use super::pki::{fallback, peers};
 use super::refusals::Refusals;
@@ -122,8 +121,7 @@ pub fn plan(
     cluster_domain: &str,
 ) -> Result<Plan, Error> {
     let jetstream = jetstream_inputs(observed, material, servers, rebalance_paused)?;
-    let mut spec =
-        Defaults::of_cluster(observed.cluster).resolve(&observed.cluster.spec, &observed.cluster.spec);
+    let mut spec = observed.cluster.spec.clone();
     if peers::needs_route_password(observed.cluster) {
         spec.routes.generate_password = Some(true);
     }

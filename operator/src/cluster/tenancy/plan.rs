@@ -27,7 +27,6 @@ use super::origin;
 use super::rotation::{self, Schedule};
 use crate::cluster::config::auth::PLACEHOLDER_ACCOUNT;
 use crate::cluster::config::entries;
-use crate::cluster::defaults::Defaults;
 use crate::credentials::{GENERATED_COST, Hasher, Seeds, manager_password, manager_user};
 use crate::digest::hash;
 use crate::objects::identity::Labels;
@@ -61,10 +60,6 @@ pub struct Facts {
 }
 
 impl Facts {
-    fn account_spec(&self, account: &NatsAccount) -> NatsAccountSpec {
-        Defaults::of_account(account).resolve(&account.spec, &self.cluster.spec)
-    }
-
     /// The stored credentials of a user, from its status or else from its Secret.
     fn credentials(&self, user: &NatsUser) -> Credentials {
         let secret = user.secret_name().and_then(|name| self.secrets.get(&Key { name, ..Key::of(user) }));
@@ -72,10 +67,6 @@ impl Facts {
         let stored = restored.or_else(|| Some(user.status.as_ref()?.credentials.clone())).unwrap_or_default();
         let uid = origin::uid(&self.seeds, user, &stored).filter(|_| user.spec.has_generated_credentials());
         Credentials { origin: uid.map(|uid| origin::sign(&self.seeds, user, uid)), ..stored }
-    }
-
-    fn user_spec(&self, user: &NatsUser) -> NatsUserSpec {
-        Defaults::of_user(user).resolve(&user.spec, &self.cluster.spec)
     }
 }
 
@@ -198,7 +189,7 @@ pub fn build(facts: &Facts, Tenants { mut accounts, mut users }: Tenants) -> Pla
     };
     let is_guest = |account: &NatsAccount| account.namespace() != facts.cluster.namespace();
     accounts.sort_by_cached_key(|it| {
-        (standing(&facts.account_spec(it), accepted_account(it)), is_guest(it), age(it))
+        (standing(&it.spec, accepted_account(it)), is_guest(it), age(it))
     });
     let mut accounts: Vec<_> = accounts.into_iter().map(|account| planner.account(account)).collect();
     accounts.sort_by_cached_key(|account| age(&account.object));
@@ -207,7 +198,7 @@ pub fn build(facts: &Facts, Tenants { mut accounts, mut users }: Tenants) -> Pla
     planner.free_bytes = USERS_BYTES_MAX;
     let by_key: BTreeMap<Key, _> =
         accounts.iter().map(|account| (Key::of(&account.object), account)).collect();
-    users.sort_by_cached_key(|user| (standing(&facts.user_spec(user), accepted_user(user)), age(user)));
+    users.sort_by_cached_key(|user| (standing(&user.spec, accepted_user(user)), age(user)));
     let decide = |user: NatsUser| {
         let account = by_key.get(&user.account()).copied();
         planner.user(user, account)
@@ -280,7 +271,7 @@ impl Planner<'_> {
     fn account(&mut self, object: NatsAccount) -> Decision<NatsAccount, Account> {
         let name = object.account_name();
         let (admitted, failure) = match self.check_account(&object, &name) {
-            Ok(()) => with_fallback(&self.facts.account_spec(&object), accepted_account(&object), |spec| {
+            Ok(()) => with_fallback(&object.spec, accepted_account(&object), |spec| {
                 self.admit_account(&name, spec)
             }),
             Err(failure) => (None, Some(failure)),
@@ -346,7 +337,7 @@ impl Planner<'_> {
         account: Option<&Decision<NatsAccount, Account>>,
     ) -> Decision<NatsUser, User> {
         let (admitted, failure) = match self.check_user(&object, account) {
-            Ok(account) => with_fallback(&self.facts.user_spec(&object), accepted_user(&object), |spec| {
+            Ok(account) => with_fallback(&object.spec, accepted_user(&object), |spec| {
                 self.admit_user(&object, account, spec)
             }),
             Err(failure) => (None, Some(failure)),
@@ -384,7 +375,7 @@ impl Planner<'_> {
     fn admit_user(&mut self, object: &NatsUser, account: &str, spec: &NatsUserSpec) -> Result<User, Failure> {
         let schedule = Schedule::parse(spec.rotation.as_ref())?;
         let bars_leafnodes =
-            self.facts.cluster.spec.may_accept_leafnodes() && Defaults::of_user(object) == Defaults::Current;
+            self.facts.cluster.spec.may_accept_leafnodes();
         // Any password user validates the same settings, and needs no issuer in the configuration.
         let own_key = spec.public_key.as_deref().map(entries::nkey_user);
         let sample = own_key.clone().unwrap_or_else(|| entries::password_user("user", "password"));

@@ -22,7 +22,6 @@ use super::failure::Failure;
 use super::plan::{self, Account, Decision, Plan, User};
 use super::{listing, origin, rotation, status};
 use crate::cluster::config::Wanted;
-use crate::cluster::defaults::Defaults;
 use crate::cluster::observed::Observed;
 use crate::context::Context;
 use crate::digest::hash;
@@ -154,12 +153,8 @@ impl Reporter<'_> {
                 .and_then(|account| self.quota_use(&account.name).or(old.quota_use))
                 .filter(|own| *own != QuotaUse::default()),
         };
-        let generation = object.metadata.generation.unwrap_or_default();
-        let (cluster, now) = (&self.observed.cluster.spec, self.observed.now);
-        let settings = &self.context.settings;
-        let mut events = status::merge(settings, object, &mut status.conditions, failure.as_ref(), now);
-        let defaults = Defaults::of_account(object).condition(&object.spec, cluster, failure.is_none());
-        events.extend(status::merge_defaults(&mut status.conditions, defaults, generation, now));
+        let (settings, now) = (&self.context.settings, self.observed.now);
+        let events = status::merge(settings, object, &mut status.conditions, failure.as_ref(), now);
         self.write(object, (&old, &status), &events).await
     }
 
@@ -213,11 +208,8 @@ impl Reporter<'_> {
                 None => user.schedule.next_step(&status.credentials),
             };
         }
-        let generation = object.metadata.generation.unwrap_or_default();
         let settings = &self.context.settings;
         events.extend(status::merge(settings, object, &mut status.conditions, failure.as_ref(), now));
-        let defaults = Defaults::of_user(object).condition(&object.spec, &cluster.spec, failure.is_none());
-        events.extend(status::merge_defaults(&mut status.conditions, defaults, generation, now));
         self.write(object, (&old, &status), &events).await?;
         Ok(wake_at)
     }

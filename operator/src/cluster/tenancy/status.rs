@@ -44,18 +44,6 @@ pub fn merge(
     changed.iter().filter(|finding| finding.status == Status::True).map(event).collect()
 }
 
-/// Sets `SafeDefaults`. Returns the warning if it has turned false.
-pub fn merge_defaults(
-    conditions: &mut Vec<Condition>,
-    finding: Finding,
-    generation: i64,
-    now: Timestamp,
-) -> Option<Event> {
-    let changed = conditions::merge(conditions, &[finding], generation, &Time(now)).pop()?;
-    (changed.status == Status::False)
-        .then(|| events::event(EventType::Warning, changed.reason, changed.type_, changed.message))
-}
-
 /// Reports a failure and leaves the rest of the status alone. Writes nothing if the object has changed since it
 /// was read, because its cluster may have reported on it meanwhile.
 ///

@@ -1,11 +1,8 @@
-//! The safe defaults, and the objects of an earlier operator that keep theirs.
+//! The safe defaults.
 
-use ::crd::{NatsAccount, NatsCluster, NatsUser};
-use k8s_openapi::api::core::v1::Secret;
+use ::crd::{NatsCluster, NatsUser};
 use kube::api::{Patch, PatchParams};
-use operator::kubernetes::writer::Object;
 use operator::nats::login::Login;
-use operator::objects::secrets::text;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::TcpStream;
@@ -13,9 +10,7 @@ use tokio::net::TcpStream;
 use super::client::{Client, login_of};
 use super::resources::{account, connect, user};
 use super::{cluster, merge, server_id, server_ip, until_reason};
-use crate::lifecycle::event_reasons;
 use crate::support::objects::{self, spec, with};
-use crate::support::until;
 use crate::support::world::{World, message};
 
 fn password(user: &str) -> Login {
@@ -47,27 +42,6 @@ async fn routes_need_a_password(world: &World) -> bool {
     BufReader::new(socket).read_line(&mut line).await.unwrap();
     assert!(line.starts_with("INFO "), "{line}");
     line.contains(r#""auth_required":true"#)
-}
-
-async fn configuration(world: &World) -> String {
-    text(&world.api::<Secret>().get("demo-config").await.unwrap(), "nats.conf").unwrap()
-}
-
-/// Gives an object a spec and the status of an operator that knew no `SafeDefaults`.
-async fn make_legacy<K: Object>(world: &World, name: &str, spec: Value) {
-    let api = world.api::<K>();
-    let mut conditions = json!(api.get(name).await.unwrap())["status"]["conditions"].take();
-    conditions.as_array_mut().unwrap().retain(|condition| condition["type"] != "SafeDefaults");
-    let status = json!({ "status": { "conditions": conditions } });
-    api.patch_status(name, &PatchParams::default(), &Patch::Merge(status)).await.unwrap();
-    merge::<K>(world, name, json!({ "spec": spec })).await;
-}
-
-async fn until_warned(world: &World, name: &str) {
-    until("a warning", async || {
-        event_reasons(world, name).await.into_iter().find(|it| it == "LegacyDefaults")
-    })
-    .await;
 }
 
 #[tokio::test]
@@ -104,77 +78,41 @@ async fn new_objects_get_the_safe_defaults() {
     assert!(message(&stalled, "Stalled").contains("routes.authSecretRef"));
 }
 
-/// The objects start with the earlier defaults spelled out, which renders what the earlier operator did.
 #[tokio::test]
-async fn the_objects_of_an_earlier_operator_keep_their_configuration_and_get_a_warning() {
+async fn the_status_of_an_earlier_operator_widens_no_permission() {
     let mut world = World::with_servers().await;
     world.secret("users", &[("app", "x")]).await;
-    let mut hub = hub(&json!({ "publish": {} }));
-    hub["routes"]["generatePassword"] = json!(false);
-    world.apply("demo", hub).await.unwrap();
-    account(&world, "shop", &world, json!({ "defaultPermissions": { "publish": {} } })).await;
-    user(&world, "web", "shop", json!({ "permissions": { "publish": {} } })).await;
+    world.apply("demo", hub(&json!({}))).await.unwrap();
+    account(&world, "shop", &world, json!({})).await;
+    user(&world, "web", "shop", json!({})).await;
     until_reason::<NatsUser>(&world, "web", "Ready").await;
-    until_reason::<NatsAccount>(&world, "shop", "Ready").await;
-    let (process, before) = (server_id(&world).await, configuration(&world).await);
-    let types = before.find("allowed_connection_types").unwrap();
-    let types = before[..types].rfind('\n').unwrap()..=types + before[types..].find(']').unwrap();
-
     world.stop_operator().await;
-    let app = with(objects::user("app"), json!({ "permissions": no_subjects() }));
-    let auth = json!({ "accounts": [{ "name": "APP", "users": [app] }] });
-    make_legacy::<NatsCluster>(
-        &world,
-        "demo",
-        json!({ "auth": auth, "routes": { "generatePassword": null } }),
-    )
-    .await;
-    make_legacy::<NatsAccount>(&world, "shop", json!({ "defaultPermissions": no_subjects() })).await;
-    make_legacy::<NatsUser>(&world, "web", json!({ "permissions": no_subjects() })).await;
+    let legacy = json!({
+        "type": "SafeDefaults", "status": "False", "reason": "LegacyDefaults", "message": "",
+        "lastTransitionTime": "2026-01-01T00:00:00Z",
+    });
+    let status = Patch::Merge(json!({ "status": { "conditions": [legacy] } }));
+    world.api::<NatsCluster>().patch_status("demo", &PatchParams::default(), &status).await.unwrap();
+    world.api::<NatsUser>().patch_status("web", &PatchParams::default(), &status).await.unwrap();
+    world.apply("demo", hub(&no_subjects())).await.unwrap();
+    user(&world, "web", "shop", json!({ "permissions": no_subjects() })).await;
     world.start_operator().await;
-    for name in ["demo", "shop", "web"] {
-        until_warned(&world, name).await;
-    }
-    let warning = message(&world.until_ready("demo").await, "SafeDefaults");
-    assert!(warning.contains("routes.generatePassword") && warning.contains("of `app`"), "{warning}");
-    let without_hash =
-        |text: &str| text.lines().filter(|it| !it.contains("k8s-config-hash")).collect::<String>();
-    let expected = before.replace(&before[types], "");
-    assert_eq!(without_hash(&configuration(&world).await), without_hash(&expected));
-    assert!(may_publish(&mut Client::connect(&world, &password("app")).await.unwrap()).await);
-    assert!(may_publish(&mut connect(&world, &world, "web").await).await);
-    Client::leafnode(&world, &login_of(&world, "web-nats").await).await.unwrap();
-    assert!(!routes_need_a_password(&world).await);
-
-    // A new user of the old account is safe, and the old one becomes so for good.
-    user(&world, "new", "shop", json!({ "permissions": no_subjects() })).await;
-    assert!(!may_publish(&mut connect(&world, &world, "new").await).await);
-    for change in [
-        json!({ "permissions": null, "connectionTypes": ["Standard"] }),
-        json!({ "permissions": no_subjects() }),
-    ] {
-        merge::<NatsUser>(&world, "web", json!({ "spec": change })).await;
-        until_reason::<NatsUser>(&world, "web", "Ready").await;
-    }
+    assert!(!json!(world.until_ready("demo").await.status).to_string().contains("LegacyDefaults"));
+    assert!(!may_publish(&mut Client::connect(&world, &password("app")).await.unwrap()).await);
     assert!(!may_publish(&mut connect(&world, &world, "web").await).await);
-    assert_eq!(server_id(&world).await, process);
+    Client::leafnode(&world, &login_of(&world, "web-nats").await).await.unwrap_err();
+    assert!(routes_need_a_password(&world).await);
 }
 
 #[tokio::test]
 async fn a_running_cluster_adopts_a_route_password_without_a_restart() {
-    let mut world = World::with_servers().await;
+    let world = World::with_servers().await;
     world.secret("users", &[("app", "x")]).await;
     let routes = json!({ "tls": { "disabled": true }, "generatePassword": false });
     world.apply("demo", with(spec(3), json!({ "jetstream": {}, "routes": routes }))).await.unwrap();
-    let (process, before) = (server_id(&world).await, configuration(&world).await);
-    world.stop_operator().await;
-    make_legacy::<NatsCluster>(&world, "demo", json!({ "routes": { "generatePassword": null } })).await;
-    world.start_operator().await;
-    world.until_condition("demo", "SafeDefaults", "False", "LegacyDefaults").await;
-    assert_eq!(configuration(&world).await, before);
-
-    merge::<NatsCluster>(&world, "demo", json!({ "spec": { "routes": { "generatePassword": true } } })).await;
-    world.until_condition("demo", "SafeDefaults", "True", "CurrentDefaults").await;
+    let process = server_id(&world).await;
+    assert!(!routes_need_a_password(&world).await);
+    merge::<NatsCluster>(&world, "demo", json!({ "spec": { "routes": { "generatePassword": null } } })).await;
     assert_eq!(server_id(&world).await, process);
     assert!(routes_need_a_password(&world).await);
 }
