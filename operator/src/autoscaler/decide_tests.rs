@@ -264,7 +264,9 @@ fn no_measure_scales_below_the_workers_that_have_a_job() {
                 ..Queue::default()
             };
             let sample = match spec.sources[0].workqueue {
-                Some(_) => Sample::Stream { messages: (pending + jobs).into(), queue },
+                Some(_) => {
+                    Sample::Stream { messages: (pending + jobs).into(), ended: finished as u64, queue }
+                }
                 None => Sample::Consumer {
                     queue,
                     created: api::Time::ZERO,

@@ -17,6 +17,7 @@ use kube::{Api, ResourceExt};
 
 use super::decide::Decision;
 use super::plan::Limits;
+use super::pods::{NOT_ENDED, is_ready};
 use super::target::Target;
 use crate::connection::problem::Problem;
 use crate::context::Context;
@@ -250,7 +251,7 @@ async fn list_pods(context: &Context, object: &NatsAutoscaler, target: &Target) 
         return Err(Problem::transient(Reason::NoSelector, "the scale subresource has no pod selector"));
     };
     let pods: Api<Pod> = Api::namespaced(context.client.clone(), &object.namespace().unwrap_or_default());
-    Ok(pods.list(&ListParams::default().labels(selector).limit(PODS_MAX)).await?.items)
+    Ok(pods.list(&ListParams::default().labels(selector).fields(NOT_ENDED).limit(PODS_MAX)).await?.items)
 }
 
 async fn list_jobs(
@@ -296,11 +297,6 @@ fn has_own_cost(pod: &Pod) -> bool {
 
 fn ordinal(pod: &Pod) -> Option<u32> {
     pod.metadata.name.as_ref()?.rsplit_once('-')?.1.parse().ok()
-}
-
-fn is_ready(pod: &Pod) -> bool {
-    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ pub mod decide;
 pub mod idle;
 pub mod memory;
 pub mod plan;
+pub mod pods;
 pub mod reconcile;
 pub mod report;
 #[cfg(test)]

@@ -18,6 +18,7 @@ use super::decide::{self, Absence, Known};
 use super::idle::{COST, Survey};
 use super::memory::Memory;
 use super::plan::Plan;
+use super::pods::Shortfall;
 use super::report::{self, Outcome};
 use super::target::{self, Kinds};
 use super::{conflict, stale};
@@ -213,9 +214,8 @@ async fn poll_and_write(
         }
     };
     outcome.current = Some(found.wanted);
-    if found.present > 0 && !report::was_idle(object.status.as_ref()) {
-        outcome.pending = found.count_pending(context, &namespace).await;
-    }
+    outcome.shortfall =
+        Box::pin(Shortfall::read(&context.client, &namespace, &reference.name, &found, now)).await;
     if poll.conflict.as_ref().is_none_or(|(at, _)| at.elapsed() >= CONFLICT_AGE_MAX) {
         poll.conflict = Some((Instant::now(), conflict::find(context, object).await?));
     }
@@ -253,7 +253,7 @@ async fn read_and_decide(
     for ((source, followed), reading) in sources.iter().zip(memory.follow(now, sources)).zip(readings) {
         let (known, problem) = match reading {
             Ok(reading) => (
-                Some(Known::of(source, &mut followed.track, &reading, found.size(outcome.pending))),
+                Some(Known::of(source, &mut followed.track, &reading, outcome.shortfall.size(found))),
                 reading.gap.map(|gap| Problem::transient(Reason::Unreachable, gap)),
             ),
             Err(Problem::Operator(error @ Error::Stopped(_))) => return Err(error),
@@ -277,7 +277,8 @@ async fn read_and_decide(
             .sources
             .push(known.unwrap_or_else(|| Known::Unknown(absence, format!("{}: {text}", source.describe()))));
     }
-    outcome.decision = Some(decide::decide(plan, now, found.wanted, &outcome.sources, memory));
+    let decision = decide::decide(plan, now, found.wanted, &outcome.sources, memory);
+    outcome.decision = Some(outcome.shortfall.restrict(decision, found, plan.limits(now)));
     Ok(())
 }
 

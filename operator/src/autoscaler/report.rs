@@ -13,6 +13,7 @@ use kube::runtime::events::{Event, EventType};
 
 use super::decide::{Cause, Decision, Known};
 use super::memory::Memory;
+use super::pods::Shortfall;
 use super::target::Unscalable;
 use crate::events;
 use crate::sources::estimator::Obstacle;
@@ -26,8 +27,8 @@ const TIMES_AGE_MAX: SignedDuration = SignedDuration::from_mins(10);
 pub struct Outcome {
     /// The target's `spec.replicas`; `None` if it is missing or was not read.
     pub current: Option<i32>,
-    /// Its Pending pods.
-    pub pending: i32,
+    /// Its pods that cannot work.
+    pub shortfall: Shortfall,
     /// Why the target cannot be scaled: reason and message.
     pub unscalable: Option<Unscalable>,
     /// Another autoscaler of the same target.
@@ -91,8 +92,10 @@ fn longest_wait(outcome: &Outcome) -> Option<String> {
 /// What keeps the replicas from following the load.
 fn limited_by(outcome: &Outcome) -> Option<&'static str> {
     let decision = outcome.decision?;
+    let fault = outcome.shortfall.fault();
     Some(match decision.reason {
         Cause::Paused => "Paused",
+        _ if fault.is_some() => fault?.0,
         Cause::Hold | Cause::Fallback => "PartialReading",
         Cause::JobsRunning => "RunningJobs",
         Cause::HeldBack(Obstacle::Failing) => "FailingJobs",
@@ -100,7 +103,7 @@ fn limited_by(outcome: &Outcome) -> Option<&'static str> {
         Cause::HeldBack(Obstacle::LongJobs) => "LongJobs",
         Cause::HeldBack(Obstacle::Bottleneck) => "Bottleneck",
         Cause::HeldBack(Obstacle::AckLimit) => "MaxAckPending",
-        _ if outcome.pending > 0 && decision.active => "PendingPods",
+        _ if outcome.shortfall.starting > 0 && decision.active => "PendingPods",
         _ if decision.desired != decision.wanted => "Behavior",
         Cause::LimitedByMaximum(_) => "MaxReplicas",
         Cause::LimitedByOrdering => "Ordering",
@@ -115,11 +118,14 @@ fn message(outcome: &Outcome, findings: &[Finding]) -> String {
             && own.status == Status::False
     };
     let prefetched = outcome.sources.iter().find_map(|known| known.need()?.prefetched);
-    match (findings.iter().find(has_failed), outcome.pending, prefetched) {
-        (Some(failure), ..) => conditions::column_text(&failure.message),
-        (_, 1, _) => "1 pod is Pending: if that lasts, see its events".to_owned(),
-        (_, pods @ 2.., _) => format!("{pods} pods are Pending: if that lasts, see their events"),
-        (.., Some(jobs)) => format!(
+    let failure = findings.iter().find(has_failed).map(|own| own.message.clone());
+    // A source may be missing because its workers crash, or the other way round.
+    let faults = Vec::from_iter(failure.into_iter().chain(outcome.shortfall.fault().map(|(_, text)| text)));
+    match (outcome.shortfall.starting, prefetched) {
+        _ if !faults.is_empty() => conditions::column_text(&faults.join("; ")),
+        (1, _) => "1 pod is Pending or not ready: if that lasts, see its events".to_owned(),
+        (pods @ 2.., _) => format!("{pods} pods are Pending or not ready: if that lasts, see their events"),
+        (_, Some(jobs)) => format!(
             "one worker holds {jobs} jobs while another has none: fetch only what can begin at once, as with PullMaxMessages(1)"
         ),
         _ => String::new(),
@@ -152,8 +158,7 @@ pub fn is_equivalent(old: Option<&NatsAutoscalerStatus>, new: &NatsAutoscalerSta
 }
 
 /// Whether the last poll found no work.
-#[must_use]
-pub fn was_idle(status: Option<&NatsAutoscalerStatus>) -> bool {
+fn was_idle(status: Option<&NatsAutoscalerStatus>) -> bool {
     let active = status.and_then(|own| conditions::find(&own.conditions, ConditionType::Active));
     active.is_some_and(|own| own.status == "False")
 }

@@ -6,15 +6,13 @@ use std::time::{Duration, Instant};
 use crd::conditions::Reason;
 use crd::nats_autoscaler::TargetRef;
 use k8s_openapi::api::autoscaling::v1::Scale;
-use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
-use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams};
+use kube::api::{ApiResource, DynamicObject, GroupVersionKind};
 use kube::discovery::pinned_kind;
 use parking_lot::Mutex;
 
 use crate::context::Context;
 use crate::error::Error;
-use crate::sources::estimator::Size;
 
 /// How long the API discovery of a kind is cached.
 const KIND_AGE_MAX: Duration = Duration::from_secs(300);
@@ -34,22 +32,6 @@ pub struct Target {
     pub selector: Option<String>,
     /// The resource version, which is the precondition of a write.
     pub version: Option<String>,
-}
-
-impl Target {
-    /// Its size while this many pods are Pending.
-    #[must_use]
-    pub fn size(&self, pending: i32) -> Size {
-        Size { wanted: self.wanted, started: (self.present - pending).clamp(0, self.wanted) }
-    }
-
-    /// Counts its Pending pods, from the API server's cache. Returns zero if they cannot be listed.
-    pub async fn count_pending(&self, context: &Context, namespace: &str) -> i32 {
-        let Some(selector) = self.selector.as_deref().filter(|own| !own.is_empty()) else { return 0 };
-        let parameters = ListParams::default().labels(selector).fields("status.phase=Pending").match_any();
-        let pods = Api::<Pod>::namespaced(context.client.clone(), namespace).list_metadata(&parameters).await;
-        pods.iter().flatten().filter(|pod| pod.metadata.deletion_timestamp.is_none()).count() as i32
-    }
 }
 
 /// Why a target cannot be scaled: the reason of `ScalingActive`, and what to do.

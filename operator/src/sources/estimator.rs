@@ -35,7 +35,7 @@ const SIGNIFICANT: f64 = 1.35;
 pub struct Size {
     /// Its `spec.replicas`.
     pub wanted: i32,
-    /// Those of them that exist and are not Pending. A rollout's additional pods do not count.
+    /// Those of them that are ready and not crashing. A rollout's additional pods do not count.
     pub started: i32,
 }
 

@@ -67,6 +67,8 @@ pub enum Sample {
     Stream {
         /// Their number.
         messages: i64,
+        /// A count of the jobs that have ended, which may restart from zero.
+        ended: u64,
         /// The work in progress of its consumers, if it is a work queue.
         queue: Queue,
     },
@@ -233,13 +235,19 @@ pub fn need(source: &Source, track: &mut Track, reading: &Reading, size: Size) -
             let has_worked = record(&mut track.estimator, last.as_ref().zip(seconds), reading, replicas);
             Some(Need { running, ..consumer(source, &mut track.estimator, reading, has_worked, size)? })
         }
-        Sample::Stream { messages, queue } => {
+        Sample::Stream { messages, ended, queue } => {
+            // Quick jobs come and go between two polls. Without workers, a message can only have expired.
+            let has_worked = size.wanted > 0
+                && *ended > 0
+                && last.is_some_and(
+                    |last| matches!(last.sample, Sample::Stream { ended: before, .. } if before != *ended),
+                );
             let workqueue = source.workqueue.as_ref()?;
             let messages = queue.deliverable(float(*messages)) as i64;
             let in_flight = messages.min(queue.in_flight as i64);
             Some(Need {
                 replicas: float(messages) / float(workqueue.target.max(1)),
-                active: messages > workqueue.activation_threshold,
+                active: messages > workqueue.activation_threshold || has_worked,
                 value: messages,
                 backlog: Some((messages - in_flight, in_flight)),
                 wait: if messages == 0 { Some(0.0) } else { queue.age },
@@ -578,6 +586,18 @@ mod tests {
         let need = need(&source, &mut track, &of_consumer(10, 0, 0, 10), Size::of(5)).unwrap();
         assert_eq!((need.job_time, need.rate, need.replicas), (None, Some(1.0), 0.0));
         assert!(need.active, "they work");
+    }
+
+    #[test]
+    fn a_work_queue_has_work_while_jobs_end_between_polls() {
+        let source = source(json!({"workqueue": {"stream": "S", "target": 10, "activationThreshold": 5}}));
+        let mut track = Track::default();
+        let polls = [(0, 7, 1), (0, 9, 1), (3, 9, 1), (0, 0, 1), (0, 3, 0)].into_iter().zip(0..);
+        let active = polls.map(|((messages, ended, replicas), second)| {
+            let sample = Sample::Stream { messages, ended, queue: Queue::default() };
+            need(&source, &mut track, &reading(second, sample), Size::of(replicas)).unwrap().active
+        });
+        assert_eq!(Vec::from_iter(active), [false, true, false, false, false]);
     }
 
     #[test]

@@ -384,16 +384,18 @@ async fn consumer(js: &Js<'_>, stream: &str, name: &str) -> Result<Sample, Probl
 /// The messages of a stream and, for a work queue, the jobs in progress. The consumers of other streams may belong to
 /// other applications.
 async fn work_queue(js: &Js<'_>, source: &WorkqueueSource) -> Result<Sample, Problem> {
-    let (messages, retention) = messages(js, source).await?;
+    let (messages, removed, retention) = messages(js, source).await?;
     if retention != Retention::WorkQueue {
-        return Ok(Sample::Stream { messages, queue: Queue::default() });
+        return Ok(Sample::Stream { messages, ended: removed, queue: Queue::default() });
     }
     let served = served_consumers(js, source).await?;
     // Replayed dead letters are jobs too, but only their consumer holds them.
     let replayed = served.iter().filter_map(|info| Some(info.dead_letters.as_ref()?.replaying));
     let messages = replayed.fold(messages, i64::saturating_add_unsigned);
-    let queue = served.iter().map(Queue::of).reduce(Queue::and).filter(|_| messages > 0);
-    Ok(Sample::Stream { messages, queue: queue.unwrap_or_default() })
+    let queue = served.iter().map(Queue::of).reduce(Queue::and);
+    // The stream's count includes the jobs of other filters.
+    let ended = queue.map_or(removed, |own| (own.finished + own.given_up) as u64);
+    Ok(Sample::Stream { messages, ended, queue: queue.filter(|_| messages > 0).unwrap_or_default() })
 }
 
 /// The consumers of a work queue that read any of the source's subjects.
@@ -412,13 +414,14 @@ async fn served_consumers(js: &Js<'_>, source: &WorkqueueSource) -> Result<Vec<C
     Ok(consumers)
 }
 
-/// Counts the messages of a stream, or those of some of its subjects.
-async fn messages(js: &Js<'_>, source: &WorkqueueSource) -> Result<(i64, Retention), Problem> {
+/// Counts the messages of a stream, or those of some of its subjects, and all that have left it.
+async fn messages(js: &Js<'_>, source: &WorkqueueSource) -> Result<(i64, u64, Retention), Problem> {
     let Some(filter) = &source.filter else {
         let info = js.stream(&source.stream).await?.ok_or_else(|| missing(&source.stream))?;
-        return Ok((i64::try_from(info.state.messages).unwrap_or(i64::MAX), info.config.retention));
+        let removed = info.state.last_seq.saturating_sub(info.state.messages);
+        return Ok((i64::try_from(info.state.messages).unwrap_or(i64::MAX), removed, info.config.retention));
     };
-    let (mut messages, mut retention) = (0_i64, Retention::default());
+    let (mut messages, mut removed, mut retention) = (0_i64, 0, Retention::default());
     let mut offset = 0_u64;
     for _ in 0..SUBJECT_PAGES_MAX {
         let details = StreamInfoDetails {
@@ -438,7 +441,9 @@ async fn messages(js: &Js<'_>, source: &WorkqueueSource) -> Result<(i64, Retenti
             });
         }
         retention = answer.config.retention;
-        let page = answer.state.unwrap_or_default().subjects.unwrap_or_default();
+        let state = answer.state.unwrap_or_default();
+        removed = state.last_seq.saturating_sub(state.messages);
+        let page = state.subjects.unwrap_or_default();
         messages = page
             .values()
             .fold(messages, |sum, count| sum.saturating_add(i64::try_from(*count).unwrap_or(i64::MAX)));
@@ -447,7 +452,7 @@ async fn messages(js: &Js<'_>, source: &WorkqueueSource) -> Result<(i64, Retenti
             break;
         }
     }
-    Ok((messages, retention))
+    Ok((messages, removed, retention))
 }
 
 fn subjects(answer: &[u8]) -> Result<Subjects, Problem> {
@@ -479,8 +484,10 @@ struct Retained {
 }
 
 #[derive(Default, Deserialize)]
+#[serde(default)]
 struct SubjectCounts {
-    #[serde(default)]
+    messages: u64,
+    last_seq: u64,
     subjects: Option<BTreeMap<String, u64>>,
 }
 

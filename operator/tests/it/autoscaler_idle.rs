@@ -116,7 +116,7 @@ async fn a_failure_to_rank_pods_does_not_block_scaling() {
 }
 
 /// Fetches a job without acknowledging it, and returns its reply subject.
-async fn take_job(worker: &mut Plain) -> String {
+pub(super) async fn take_job(worker: &mut Plain) -> String {
     worker
         .write("SUB _INBOX.job 1\r\nPUB $JS.API.CONSUMER.MSG.NEXT.ORDERS.workers _INBOX.job 0\r\n\r\n")
         .await;
@@ -132,7 +132,7 @@ async fn take_job(worker: &mut Plain) -> String {
 }
 
 /// A world with a work queue whose jobs get one attempt of up to an hour.
-async fn world_with_work_queue() -> World {
+pub(super) async fn world_with_work_queue() -> World {
     let world = world().await;
     let stream = json!({ "name": "ORDERS", "subjects": ["orders.>"], "retention": "workqueue" });
     assert_eq!(ask(&world, "$JS.API.STREAM.CREATE.ORDERS", stream).await["error"], Value::Null);
@@ -221,7 +221,7 @@ async fn behind_a_mesh_idle_pods_go_once_the_connections_are_named_after_their_p
     assert!(cost(&world, "busy").await > cost(&world, "idle").await.max(cost(&world, "spare").await));
 }
 
-async fn until_message(world: &World, part: &str) {
+pub(super) async fn until_message(world: &World, part: &str) {
     until(part, async || {
         let status = world.api::<crd::NatsAutoscaler>().get("scaler").await.unwrap().status?;
         status.message.contains(part).then_some(())

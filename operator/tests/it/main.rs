@@ -16,6 +16,7 @@ mod autoscaler_groups;
 mod autoscaler_idle;
 mod autoscaler_lists;
 mod autoscaler_partial;
+mod autoscaler_pods;
 mod autoscaler_slow;
 mod autoscaler_targets;
 mod backup;

@@ -9,6 +9,7 @@ use crate::autoscaler::decide::{self, Absence, Decision, Known};
 use crate::autoscaler::idle::Survey;
 use crate::autoscaler::memory::Memory;
 use crate::autoscaler::plan::Plan;
+use crate::autoscaler::pods::Shortfall;
 use crate::autoscaler::report::{self, Outcome};
 use crate::autoscaler::target::Target;
 
@@ -45,13 +46,14 @@ impl Operator {
             selector: None,
             version: None,
         };
-        let pending = world.count(|pod| pod.scheduled_at.is_none());
+        let shortfall =
+            Shortfall { starting: world.count(|pod| pod.scheduled_at.is_none()), ..Shortfall::default() };
         let memory = self.memory.get_or_insert_with(|| report::restore(object.status.as_ref(), now, current));
         let (source, track) =
             (&object.spec.sources[0], &mut memory.follow(now, &object.spec.sources)[0].track);
         let sources = vec![match world.read(source) {
             _ if world.lacks_source() => Known::Unknown(Absence::Missing, "no such source".to_owned()),
-            Some(reading) => Known::of(source, track, &reading, target.size(pending)),
+            Some(reading) => Known::of(source, track, &reading, shortfall.size(&target)),
             None => Known::Unknown(Absence::Failed, "no leader".to_owned()),
         }];
         let mut decision = decide::decide(&self.plan, now, current, &sources, memory);
@@ -69,7 +71,7 @@ impl Operator {
         }
         let outcome = Outcome {
             current: Some(current),
-            pending,
+            shortfall,
             sources,
             decision: Some(decision),
             scaled,

@@ -34,9 +34,10 @@ impl World<'_> {
         }
         let info = self.consumer_info();
         let messages = (info.num_pending + self.broker.exhausted) as i64 + info.num_ack_pending;
+        let ended = self.broker.finished;
         let sample = match source.workqueue {
-            Some(_) if messages == 0 => Sample::Stream { messages, queue: Queue::default() },
-            Some(_) => Sample::Stream { messages, queue: Queue::of(&info) },
+            Some(_) if messages == 0 => Sample::Stream { messages, ended, queue: Queue::default() },
+            Some(_) => Sample::Stream { messages, ended, queue: Queue::of(&info) },
             None => Sample::of_consumer(&info),
         };
         (!self.has(Fault::LeaderChange)).then(|| Reading::new(self.timestamp(), sample))

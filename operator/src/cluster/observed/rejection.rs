@@ -42,7 +42,8 @@ fn current_failure(events: &[Event], servers: &[Server]) -> Option<String> {
     failure.note.clone().filter(|_| last_seen(failure) >= created)
 }
 
-fn last_seen(event: &Event) -> Option<Timestamp> {
+/// When an event last occurred.
+pub(crate) fn last_seen(event: &Event) -> Option<Timestamp> {
     let series = event.series.as_ref().map(|series| series.last_observed_time.0);
     let first = event.event_time.as_ref().map(|time| time.0);
     series.or(first).max(event.deprecated_last_timestamp.as_ref().map(|time| time.0))
