@@ -118,7 +118,8 @@ monitoring:
   # Extra labels on the monitoring objects, to match the selectors of your Prometheus and Grafana.
   labels: {}
   podMonitor:
-    # Create PodMonitors for the servers and the operator. Requires the Prometheus Operator.
+    # Create PodMonitors for the servers and the operator. Requires the Prometheus Operator, and
+    # networkPolicy.monitoringFrom on each NatsCluster.
     enabled: false
     # Scrape interval.
     interval: 30s

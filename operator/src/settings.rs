@@ -76,6 +76,9 @@ pub struct Settings {
     /// Log level (error, warn, info, debug or trace), or a tracing filter.
     #[arg(long, value_name = "LEVEL", default_value = "info")]
     pub log_level: String,
+    /// Report NatsClusters whose monitoring port is closed to Prometheus, because the chart has a PodMonitor.
+    #[arg(long)]
+    pub pod_monitor: bool,
     /// The bcrypt cost of user passwords in server configurations, from 4 to 31. Each step doubles the CPU time
     /// of a login.
     #[arg(long = "bcrypt-cost", value_name = "COST", default_value_t = PASSWORD_COST_DEFAULT)]

@@ -55,6 +55,9 @@ spec:
             {{- if has (toString .Values.openshift) (list "true" "false") }}
             - --openshift={{ .Values.openshift }}
             {{- end }}
+            {{- if dig "podMonitor" "enabled" false (.Values.monitoring | default dict) }}
+            - --pod-monitor
+            {{- end }}
             {{- with .Values.defaults.account }}
             - --default-account={{ . }}
             {{- end }}

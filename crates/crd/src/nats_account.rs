@@ -14,7 +14,7 @@ use crate::limits::Limits;
 use crate::nats_cluster::auth::Permissions;
 use crate::nats_cluster::jetstream::AccountJetStream;
 
-/// Keeps an account configured until its streams are gone.
+/// Keeps an account configured while data in it has to be deleted.
 pub const FINALIZER: &str = "myelin.dev/account";
 
 /// An account of a NatsCluster, with its own subjects, streams and limits.
@@ -36,6 +36,7 @@ pub const FINALIZER: &str = "myelin.dev/account";
     printcolumn(name = "Account", type_ = "string", json_path = ".status.accountName"),
     printcolumn(name = "File %", type_ = "integer", json_path = ".status.quotaUse.filePercent"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    printcolumn(name = "Message", type_ = "string", json_path = r#".status.conditions[?(@.type=="Ready")].message"#),
     printcolumn(name = "Memory %", type_ = "integer", json_path = ".status.quotaUse.memoryPercent", priority = 1),
     validation = Rule::new("self.metadata.name.matches('^[a-z0-9-]{1,63}$')")
         .message("choose a metadata.name of at most 63 lower-case letters, digits and dashes: the NATS account is named after it"),
@@ -74,8 +75,8 @@ pub struct NatsAccountSpec {
     /// Other namespaces whose users, streams and autoscalers may use this account. None if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allowed_namespaces: Option<AllowedNamespaces>,
-    /// Protect blocks deletion while the account has streams. Retain removes the account and leaves its streams
-    /// on disk, where a new account of the same name finds them.
+    /// Retain leaves the account's file streams on disk when this resource is deleted, for a later account of the same
+    /// name. Delete deletes all its streams. Protect is the same as Retain.
     #[serde(default)]
     pub deletion_policy: DeletionPolicy,
 }
@@ -220,11 +221,13 @@ pub struct Import {
 /// What happens when a NatsAccount with streams is deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum DeletionPolicy {
-    /// The deletion waits until the streams are gone.
-    #[default]
-    Protect,
     /// The account is removed and its streams stay on disk.
+    #[default]
     Retain,
+    /// Its streams are deleted.
+    Delete,
+    /// The same as `Retain`. It was once the stored default.
+    Protect,
 }
 
 /// Observed state of the account.

@@ -34,7 +34,12 @@ use crate::nats_backup::{LocalCluster, Phase};
     printcolumn(name = "Restored", type_ = "integer", json_path = ".status.streamsDone"),
     printcolumn(name = "Streams", type_ = "integer", json_path = ".status.streams"),
     printcolumn(name = "Time", type_ = "string", json_path = ".status.time"),
-    printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
+    printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    printcolumn(
+        name = "Message",
+        type_ = "string",
+        json_path = r#".status.conditions[?(@.type=="Ready")].message"#
+    )
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("self == oldSelf").message("a NatsRestore cannot change: delete it and create another"))]

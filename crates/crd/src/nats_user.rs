@@ -32,6 +32,7 @@ pub const USER_LABEL: &str = "myelin.dev/user";
     printcolumn(name = "Auth", type_ = "string", json_path = ".spec.auth"),
     printcolumn(name = "Secret", type_ = "string", json_path = ".status.secretName"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    printcolumn(name = "Message", type_ = "string", json_path = r#".status.conditions[?(@.type=="Ready")].message"#),
     validation = Rule::new("self.metadata.name.matches('^[a-z0-9-]{1,63}$')")
         .message("choose a metadata.name of at most 63 lower-case letters, digits and dashes: the NATS user is named after it"),
     validation = once_accepted("self.spec.accountRef == oldSelf.spec.accountRef && self.spec.auth == oldSelf.spec.auth")

@@ -88,7 +88,7 @@ pub const WATCHED: &[Access] = &[
     Access {
         group: "networking.k8s.io",
         resources: &["networkpolicies"],
-        verbs: &["create", "delete", "get", "patch"],
+        verbs: &["create", "delete", "get", "list", "patch"],
     },
     Access {
         group: "cert-manager.io",

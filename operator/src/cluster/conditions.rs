@@ -50,7 +50,6 @@ pub fn findings(
     all.extend(membership::faults::names(observed));
     all.extend(membership::faults::set_aside(observed));
     all.extend(storage::conditions::expanded(observed, &outcome.storage, outcome.error.is_some()));
-    all.extend(storage::conditions::plausible(observed));
     all.extend(paused(observed));
     all
 }
@@ -84,6 +83,20 @@ pub fn phase(observed: &Observed<'_>, findings: &[Finding]) -> String {
     ];
     let first = |reasons: &[Option<Reason>]| reasons.iter().flatten().next().map(|reason| reason.as_str());
     first(&before_pods).or(failure).or_else(|| first(&after_pods)).unwrap_or_default().to_owned()
+}
+
+/// The `MESSAGE` column: why the cluster is not Ready, or else the problem that its `phase` names, or a likely mistake.
+#[must_use]
+pub fn message(findings: &[Finding], phase: &str) -> String {
+    let failed = |type_| findings.iter().find(|it| it.type_ == type_ && it.status != Status::True);
+    let is_named = |it: &&Finding| match it.type_ {
+        ConditionType::Progressing => false,
+        ConditionType::DataLost => phase == Reason::DataLost.as_str(),
+        _ => it.status == Status::False && it.reason.as_str() == phase,
+    };
+    let cause = failed(ConditionType::Ready).or_else(|| findings.iter().find(is_named));
+    let cause = cause.or_else(|| failed(ConditionType::SettingsPlausible));
+    cause.map(|it| crd::conditions::column_text(&it.message)).unwrap_or_default()
 }
 
 fn paused(observed: &Observed<'_>) -> Option<Finding> {

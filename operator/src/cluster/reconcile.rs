@@ -30,6 +30,7 @@ use super::{deletion, rebalance, status, tenancy, transitions};
 use crate::context::Context;
 use crate::error::{Error, with_deadline};
 use crate::events;
+use crate::nats::system;
 use crate::objects::identity::Identity;
 
 /// The requeue interval of a settled cluster.
@@ -136,7 +137,12 @@ async fn advance(
     let (settings, refusals) = (&context.settings, &mut outcome.refusals);
     // An invalid spec must not keep a server out of the Services.
     serving::apply(context, observed, refusals).await?;
+    refusals.tolerate::<Secret, _>(
+        &observed.identity.operator(),
+        deletion::disown_secrets(context, observed).await,
+    )?;
     validate::validate(&observed.cluster.spec)?;
+    validate::validate_new(observed.cluster)?;
     let patches = expansion::plan(observed);
     outcome.storage.growth = expansion::apply(context, observed, &patches, refusals).await?;
     material::create_operator_secret(context, observed).await?;
@@ -147,6 +153,9 @@ async fn advance(
     outcome.held_back = material.held_back.take();
     let tenancy = tenancy::prepare(context, observed, &material.seeds).await?;
     material.auth.accounts = tenancy.blocks();
+    material.auth.purgeable = tenancy.purgeable();
+    material.auth.lacks_store_rescue = upgrade::status(&observed.live.servers)
+        .is_some_and(|it| it.supported_version < system::RESCUE_STORE_VERSION);
     material.check_remotes(observed)?;
     let members = membership::plan(observed);
     let rebalancing = rebalance::plan(observed, &workload::image(observed.cluster, settings));

@@ -15,7 +15,7 @@ use super::observed::Observed;
 use super::outcome::Outcome;
 use super::rollout::plan::Step;
 use super::storage::losses;
-use super::{links, pki, rebalance, workload};
+use super::{links, pki, rebalance, storage, workload};
 use crate::kubernetes::renames;
 use crate::live::server::{Server, count};
 use crate::metrics::Metrics;
@@ -45,6 +45,9 @@ pub fn build(
     let generation = observed.cluster.metadata.generation.unwrap_or_default();
     let certificates = pki::conditions::certificates(observed);
     let mut findings = super::conditions::findings(observed, outcome, &certificates);
+    let mistake =
+        storage::conditions::mistake(observed).or_else(|| workload::network::mistake(observed, settings));
+    findings.extend(conditions::plausibility(&old.conditions, mistake));
     renames::defer_stall(settings, observed.cluster, (&old.conditions, &mut findings), observed.now);
     let (links, connected) = links::status::assess(&observed.remotes, &observed.live.servers);
     if !observed.remotes.is_empty() || conditions::find(&old.conditions, connected.type_).is_some() {
@@ -66,6 +69,7 @@ pub fn build(
         .take(SERVERS_MAX)
         .map(|server| self::server(observed, server, &old))
         .collect();
+    let phase = super::conditions::phase(observed, &findings);
     let status = NatsClusterStatus {
         observed_generation: Some(generation),
         replicas: count(&observed.live.servers, |_| true),
@@ -78,7 +82,8 @@ pub fn build(
         rollout: rollout(observed, outcome, &old),
         scaling: scaling(observed, outcome, &old),
         config: config(observed, outcome, &findings, &old),
-        phase: super::conditions::phase(observed, &findings),
+        message: super::conditions::message(&findings, &phase),
+        phase,
         meta_group: match &observed.raft {
             Some(health) => Some(outage::meta_group_status(observed, health)),
             // The volumes outlive a period without JetStream, so the record of their cluster does too.

@@ -485,6 +485,15 @@ impl<'a> Resolver<'a> {
             self.nats_account(namespace, name).await?;
             return self.connect_as_tenant(&cluster, &reference.account).await;
         }
+        // The cluster's grant admits tenants, which must not reach the accounts of the platform. An Account beside the
+        // cluster can share one.
+        if cluster.spec.auth.mode.has_users() && cluster.namespace().as_deref() != Some(asking) {
+            let text = format!(
+                "clusterRef.account names no NatsAccount of NatsCluster `{}`, whose auth.accounts serve only its own namespace: use accountRef, with a NatsAccount or with an Account in that namespace",
+                reference.name
+            );
+            return Err(Problem::stalled(Reason::GrantMissing, text));
+        }
         let account = account_of(&cluster, &reference.account)?;
         self.connect_to(&cluster, account.as_deref()).await
     }

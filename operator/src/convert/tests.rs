@@ -67,7 +67,10 @@ fn each_value_is_carried_over_or_noted() {
         "service": { "patch": [{ "op": "add", "path": "/spec/type", "value": "NodePort" }, { "op": "remove", "path": "/a" }] },
         "extraResources": [{ "kind": "ConfigMap" }],
     }));
-    assert_eq!(spec["clients"], json!({ "maxPayload": "2Mi", "maxPending": "70M", "pingInterval": "30s" }));
+    assert_eq!(
+        spec["clients"],
+        json!({ "maxPayload": "2Mi", "maxPending": "70M", "pingInterval": "30s", "noTls": true })
+    );
     assert_eq!(spec["additionalConfig"], json!({ "debug": true, "cluster": { "compression": "s2_fast" } }));
     assert_eq!((&spec["service"]["type"], &conversion.problem), (&json!("NodePort"), &None));
     assert_eq!(
@@ -79,6 +82,7 @@ fn each_value_is_carried_over_or_noted() {
             "config.merge.server_tags",
             "config.merge.mqtt",
             "config.jetstream.memoryStore.maxSize",
+            "service.ports.nats",
             "service.patch",
             "extraResources",
         ]

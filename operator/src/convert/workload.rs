@@ -223,6 +223,10 @@ fn services(draft: &mut Draft) {
             draft.values.take(&path);
             continue;
         }
+        if is_exposed && matches!(listener, "nats" | "mqtt") && draft.spec[field]["tls"].is_null() {
+            draft.set(&format!("{field}.noTls"), true);
+            draft.note(&path, "leaves the cluster without TLS, which noTls confirms");
+        }
         if draft.values.get(&format!("{path}.port")) == Some(&port) {
             draft.values.take(&format!("{path}.port"));
         }

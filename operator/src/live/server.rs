@@ -63,6 +63,8 @@ pub struct Server {
     pub is_serving: Option<bool>,
     /// Whether the pod has [`annotation::SAFE_TO_EVICT_VOLUMES`].
     pub lists_scratch_volumes: bool,
+    /// The value of [`annotation::RESTART_AT`] with which the pod was created.
+    pub restart_at: Option<String>,
     /// Whether the pod is terminating.
     pub stopping: bool,
     /// The end of its grace period, until the kubelet confirms that it has stopped.
@@ -203,6 +205,7 @@ impl Server {
             has_caught_up: label(crd::CAUGHT_UP_LABEL).is_some(),
             is_serving: label(crd::SERVING_LABEL).map(|value| value == "true"),
             lists_scratch_volumes: annotation(annotation::SAFE_TO_EVICT_VOLUMES).is_some(),
+            restart_at: annotation(annotation::RESTART_AT),
             orphan: !pod
                 .metadata
                 .owner_references

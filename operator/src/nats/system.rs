@@ -30,6 +30,10 @@ pub const REMOVE: &str = "$JS.API.SERVER.REMOVE";
 pub const STEP_DOWN: &str = "$JS.API.META.LEADER.STEPDOWN";
 /// Lowers the meta group's quorum.
 pub const RESCUE: &str = "$JS.API.META.RESCUE";
+/// Gives up the earlier stores of a server, for its unreplicated streams.
+pub const RESCUE_STORE: &str = "$JS.API.SERVER.RESCUE";
+/// The cluster version of the first release that has [`RESCUE_STORE`].
+pub const RESCUE_STORE_VERSION: i32 = 7;
 /// Prefix of the operator's reply subjects.
 pub const INBOX_PREFIX: &str = "_INBOX_MYELIN_OPERATOR";
 
@@ -171,18 +175,6 @@ pub async fn replicas(target: &Target) -> Result<Vec<Replica>, Error> {
     streams(&mut connection, JszOptions { config: true, ..JszOptions::default() }, replica).await
 }
 
-/// Lists the account and the name of every stream that has a replica on a server.
-///
-/// # Errors
-/// If the server does not answer.
-pub async fn stream_names(target: &Target) -> Result<Vec<(String, String)>, Error> {
-    let mut connection = Connection::open(target, INBOX_PREFIX).await?;
-    streams(&mut connection, JszOptions::default(), |account, stream| {
-        (account.to_owned(), stream.name.clone())
-    })
-    .await
-}
-
 async fn streams<T>(
     connection: &mut Connection,
     options: JszOptions,
@@ -218,6 +210,12 @@ pub async fn meta_view(target: &Target, name: &str) -> Result<Option<MetaCluster
     let reply = connection.request("$SYS.REQ.SERVER.PING.JSZ", filter.to_string().as_bytes()).await?;
     let answer: ServerApiResponse<Jsz> = document::parse(&reply)?;
     Ok(answer.data.document().and_then(|jsz| jsz.meta))
+}
+
+/// The subject that deletes all streams of an account.
+#[must_use]
+pub fn purge(account: &str) -> String {
+    format!("$JS.API.ACCOUNT.PURGE.{account}")
 }
 
 /// Sends a JetStream cluster administration request.

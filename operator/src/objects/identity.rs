@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crd::nats_cluster::pod::DeletionPolicy;
 use crd::{CLUSTER_LABEL, NatsCluster};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::ObjectMeta;
@@ -37,7 +36,6 @@ pub struct Identity {
     /// Uid of the cluster object.
     pub uid: String,
     owner: OwnerReference,
-    retain: bool,
     common_labels: Labels,
 }
 
@@ -53,7 +51,6 @@ impl Identity {
             namespace: cluster.namespace().ok_or(Error::Incomplete("namespace"))?,
             uid: owner.uid.clone(),
             owner: OwnerReference { block_owner_deletion: Some(true), ..owner },
-            retain: cluster.spec.deletion_policy == DeletionPolicy::Retain || cluster.spec.supplied_secrets,
             common_labels: cluster.spec.common_labels.clone(),
         })
     }
@@ -166,16 +163,10 @@ impl Identity {
         ObjectMeta { owner_references: Some(vec![self.owner.clone()]), ..self.unowned(name) }
     }
 
-    /// Metadata of an object that the cluster's deletion policy can retain.
+    /// Metadata of an object that outlives the cluster, unless its finalizer deletes it.
     #[must_use]
-    pub fn retainable(&self, name: String) -> ObjectMeta {
-        if self.retain { self.unowned(name) } else { self.owned(name) }
-    }
-
-    /// Whether those objects are retained.
-    #[must_use]
-    pub const fn retains(&self) -> bool {
-        self.retain
+    pub fn retained(&self, name: String) -> ObjectMeta {
+        ObjectMeta { annotations: Some(prune_protection(&Labels::new())), ..self.unowned(name) }
     }
 
     fn unowned(&self, name: String) -> ObjectMeta {

@@ -15,41 +15,46 @@ use super::files::{GATEWAY, LEAFNODES, MQTT};
 use super::identity::{Identity, Labels};
 use super::services::{CLIENT_PORT, CLUSTER_PORT, MONITOR_PORT, WEBSOCKET_PORT};
 
-/// The NetworkPolicy, if the spec asks for one.
+/// The NetworkPolicy. Unless the spec asks for more, it closes only the monitoring port, which has no login.
 #[must_use]
-pub fn build(identity: &Identity, cluster: &NatsCluster, operator_namespace: &str) -> Option<NetworkPolicy> {
-    let settings = cluster.spec.network_policy.as_ref()?;
-    let own = NetworkPolicyPeer { pod_selector: Some(matching(identity.selector())), ..Default::default() };
+pub fn build(identity: &Identity, cluster: &NatsCluster, operator_namespace: &str) -> NetworkPolicy {
+    let spec = &cluster.spec;
     let operator_labels = [("app.kubernetes.io/name".to_owned(), "myelin-operator".to_owned())];
     let operator = NetworkPolicyPeer {
         pod_selector: Some(matching(operator_labels.into())),
         ..namespace(operator_namespace)
     };
+    let mut monitoring = vec![namespace(&identity.namespace), operator.clone()];
     let client_ports =
-        [CLIENT_PORT].into_iter().chain(cluster.spec.websocket.as_ref().map(|_| WEBSOCKET_PORT));
-    let rules = [
-        (vec![CLUSTER_PORT], Some([vec![own], settings.routes_from.clone()].concat())),
-        (vec![CLIENT_PORT], Some(vec![operator])),
-        (
-            client_ports.collect(),
-            settings.clients_from.clone().or_else(|| default_clients(identity, cluster)),
-        ),
-        (vec![MONITOR_PORT], Some(settings.monitoring_from.clone())),
-    ];
-    let rules =
-        rules.into_iter().chain(listener_rules(identity, cluster).map(|(name, from)| (vec![name], from)));
-    let port = |name: &str| NetworkPolicyPort {
-        port: Some(IntOrString::String(name.to_owned())),
-        protocol: Some("TCP".to_owned()),
-        end_port: None,
-    };
+        [CLIENT_PORT].into_iter().chain(spec.websocket.as_ref().map(|_| WEBSOCKET_PORT)).map(named);
+    let listeners = listener_rules(identity, cluster);
+    let mut rules = Vec::new();
+    if let Some(settings) = &spec.network_policy {
+        let own =
+            NetworkPolicyPeer { pod_selector: Some(matching(identity.selector())), ..Default::default() };
+        monitoring.extend(settings.monitoring_from.clone());
+        rules.extend([
+            (vec![named(CLUSTER_PORT)], Some([vec![own], settings.routes_from.clone()].concat())),
+            (vec![named(CLIENT_PORT)], Some(vec![operator])),
+            (
+                client_ports.collect(),
+                settings.clients_from.clone().or_else(|| default_clients(identity, cluster)),
+            ),
+            (vec![named(MONITOR_PORT)], Some(monitoring)),
+        ]);
+        rules.extend(listeners.map(|(name, from)| (vec![named(name)], from)));
+    } else {
+        // The ranges cover sidecars and additionalConfig. The names are for network plugins without ranges.
+        let known =
+            client_ports.chain([CLUSTER_PORT].into_iter().chain(listeners.map(|(name, _)| name)).map(named));
+        let open = known.chain(all_except(spec.monitoring.port)).collect();
+        rules.extend([(open, None), (vec![named(MONITOR_PORT)], Some(monitoring))]);
+    }
     // To Kubernetes, a rule with an empty list of peers admits everyone.
-    let ingress = rules.filter(|(_, from)| from.as_ref().is_none_or(|peers| !peers.is_empty()));
-    let ingress = ingress.map(|(ports, from)| NetworkPolicyIngressRule {
-        from,
-        ports: Some(ports.into_iter().map(port).collect()),
-    });
-    Some(NetworkPolicy {
+    rules.retain(|(_, from)| from.as_ref().is_none_or(|peers| !peers.is_empty()));
+    let ingress =
+        rules.into_iter().map(|(ports, from)| NetworkPolicyIngressRule { from, ports: Some(ports) });
+    NetworkPolicy {
         metadata: identity.owned(identity.name.clone()),
         spec: Some(NetworkPolicySpec {
             pod_selector: Some(matching(identity.selector())),
@@ -57,6 +62,26 @@ pub fn build(identity: &Identity, cluster: &NatsCluster, operator_namespace: &st
             ingress: Some(ingress.collect()),
             egress: None,
         }),
+    }
+}
+
+fn named(port: &str) -> NetworkPolicyPort {
+    NetworkPolicyPort {
+        port: Some(IntOrString::String(port.to_owned())),
+        protocol: Some("TCP".to_owned()),
+        end_port: None,
+    }
+}
+
+/// Every port but one of TCP.
+fn all_except(port: i32) -> impl Iterator<Item = NetworkPolicyPort> {
+    let ranges = [("TCP", 1, port - 1), ("TCP", port + 1, 65_535), ("UDP", 1, 65_535)];
+    ranges.into_iter().filter(|(_, first, last)| first <= last).map(|(protocol, first, last)| {
+        NetworkPolicyPort {
+            port: Some(IntOrString::Int(first)),
+            protocol: Some(protocol.to_owned()),
+            end_port: Some(last),
+        }
     })
 }
 

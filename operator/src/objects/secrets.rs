@@ -40,7 +40,7 @@ pub fn config(
 #[must_use]
 pub fn authority(identity: &Identity, certificate: &str, key: &str) -> Secret {
     Secret {
-        metadata: identity.retainable(identity.authority()),
+        metadata: identity.retained(identity.authority()),
         type_: Some("kubernetes.io/tls".to_owned()),
         data: Some(data([("tls.crt", certificate), ("tls.key", key)])),
         ..Secret::default()
@@ -78,7 +78,7 @@ pub fn certificate(
 #[must_use]
 pub fn operator(identity: &Identity, username: &str, password: &str, salt: &str) -> Secret {
     Secret {
-        metadata: identity.retainable(identity.operator()),
+        metadata: identity.retained(identity.operator()),
         type_: Some("Opaque".to_owned()),
         data: Some(data([("username", username), ("password", password), ("salt", salt)])),
         ..Secret::default()

@@ -23,6 +23,7 @@ async fn services_get_node_ports_and_source_ranges_and_all_objects_the_common_la
     let ranges = json!(["192.0.2.0/24"]);
     let settings = json!({
         "jetstream": {},
+        "clients": { "noTls": true },
         "commonLabels": { "team": "a", "app.kubernetes.io/name": "other" },
         "service": { "type": "LoadBalancer", "nodePort": first, "loadBalancerSourceRanges": ranges, "labels": { "team": "b" } },
         "websocket": { "noTls": true, "nodePort": first + 1 },

@@ -272,8 +272,12 @@ async fn another_namespace_needs_a_grant(world: &World, other: &str) {
     let open = json!({ "jetstream": {}, "storage": { "ephemeral": { "sizeLimit": "1Gi" } },
                        "allowedNamespaces": { "names": [other] } });
     world.apply("demo", with(spec(1), open)).await.unwrap();
+    refused(&world.client, (other, metric, &elsewhere), (403, "serve only its own namespace")).await;
+    let account = json!({ "clusterRef": { "name": "demo" }, "allowedNamespaces": { "names": [other] } });
+    crate::jetstream::apply::<::crd::jetstream::Account>(world, "shared", account).await.unwrap();
+    let shared = format!("account=shared,namespace={},stream=ORDERS,consumer=workers", world.namespace);
     let value =
-        until("the grant to count", async || get(&world.client, other, metric, &elsewhere).await.ok()).await;
+        until("the grant to count", async || get(&world.client, other, metric, &shared).await.ok()).await;
     assert_eq!(value, "35");
 }
 

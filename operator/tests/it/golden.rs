@@ -64,9 +64,8 @@ fn sources(name: &str, cluster: &NatsCluster) -> auth::Sources {
     assert_eq!(accounts.chain(plan.users.iter().map(|user| &user.failure)).flatten().next(), None);
     auth::Sources {
         accounts: plan.blocks(),
-        jwt: None,
-        token: None,
         issuer: Some("https://kubernetes.default.svc".to_owned()),
+        ..auth::Sources::default()
     }
 }
 
@@ -190,9 +189,7 @@ fn check_objects(name: &str, tls: &[files::TlsFiles]) {
     {
         document(&mut text, &service);
     }
-    if let Some(policy) = network_policy::build(&identity, &cluster, "myelin-system") {
-        document(&mut text, &policy);
-    }
+    document(&mut text, &network_policy::build(&identity, &cluster, "myelin-system"));
     compare(&format!("{name}.objects.yaml"), &text);
 }
 

@@ -138,11 +138,10 @@ async fn kubectl_reads_the_examples_of_the_guides_as_the_tests_do() {
 async fn tables_show_subjects_as_written_and_end_with_the_age_and_a_message() {
     for definition in definitions() {
         let columns = definition.spec.versions[0].additional_printer_columns.as_ref().unwrap();
-        let last = columns
-            .iter()
-            .rfind(|column| column.priority.unwrap_or(0) == 0 && column.name != "Message")
-            .unwrap();
-        assert_eq!(last.name, "Age", "{}", definition.name_any());
+        let shown = Vec::from_iter(
+            columns.iter().filter(|it| it.priority.unwrap_or(0) == 0).map(|it| it.name.as_str()),
+        );
+        assert!(shown.ends_with(&["Age", "Message"]), "{}", definition.name_any());
     }
     let (world, _broker) = world().await;
     let subjects = json!({ "subjects": ["orders.>", "b.*", "c", "d", "e", "f", "g"] });

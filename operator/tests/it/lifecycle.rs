@@ -66,7 +66,7 @@ async fn a_cluster_becomes_ready_reloads_a_user_rolls_and_goes() {
 
     world.api::<NatsCluster>().delete("demo", &DeleteParams::default()).await.unwrap();
     world.until_gone("demo").await;
-    nothing_is_left(&world).await;
+    only_credentials_are_left(&world).await;
     let reasons = event_reasons(&world, "demo").await;
     for reason in [
         "Created",
@@ -126,8 +126,12 @@ fn is_ready(pod: &k8s_openapi::api::core::v1::Pod) -> bool {
         && conditions.into_iter().flatten().any(|c| c.type_ == "Ready" && c.status == "True")
 }
 
-async fn nothing_is_left(world: &World) {
-    let of_cluster = ListParams::default().labels("myelin.dev/cluster=demo");
+async fn only_credentials_are_left(world: &World) {
+    world.api::<Secret>().get("demo-ca").await.unwrap();
+    world.api::<Secret>().get("demo-operator").await.unwrap();
+    let of_cluster = ListParams::default()
+        .labels("myelin.dev/cluster=demo")
+        .fields("metadata.name!=demo-ca,metadata.name!=demo-operator");
     until("all children to be gone", async || {
         let left = world.api::<StatefulSet>().list(&of_cluster).await.unwrap().items.len()
             + world.api::<Service>().list(&of_cluster).await.unwrap().items.len()
@@ -308,6 +312,27 @@ async fn manual_replacement_waits_for_a_name() {
     })
     .await;
     assert_eq!(processes(&world.cluster("demo").await).get("demo-1"), before.get("demo-1"));
+}
+
+#[tokio::test]
+async fn removing_the_restart_annotation_restarts_nothing() {
+    let world = World::with_servers().await;
+    world.secret("users", &[("app", "x")]).await;
+    let labelled = |team| {
+        with(spec(1), json!({ "jetstream": {}, "storage": { "volume": { "labels": { "team": team } } } }))
+    };
+    world.apply_with("demo", labelled("a"), json!({ (annotation::RESTART_AT): "now" })).await.unwrap();
+    let before = processes(&world.until_ready("demo").await);
+    // Each new label recreates the StatefulSet.
+    for team in ["b", "c"] {
+        world.apply("demo", labelled(team)).await.unwrap();
+        assert_eq!(processes(&world.until_ready("demo").await), before);
+    }
+    world.apply("demo", with(labelled("c"), json!({ "disruption": { "mode": "Off" } }))).await.unwrap();
+    assert_eq!(processes(&world.until_ready("demo").await), before);
+    world.apply_with("demo", labelled("c"), json!({ (annotation::RESTART_AT): "later" })).await.unwrap();
+    until("the restart", async || (processes(&world.until_ready("demo").await) != before).then_some(()))
+        .await;
 }
 
 #[tokio::test]

@@ -99,8 +99,7 @@ async fn an_orphaning_delete_keeps_every_dependent() {
 #[tokio::test]
 async fn a_wrong_storage_class_is_reported_and_can_be_corrected() {
     let storage = json!({ "volume": { "storageClassName": BROKEN } });
-    let world =
-        single_server(json!({ "jetstream": {}, "storage": storage, "deletionPolicy": "Retain" })).await;
+    let world = single_server(json!({ "jetstream": {}, "storage": storage })).await;
     let cluster = until_phase(&world, "VolumePending").await;
     assert!(message(&cluster, "Ready").contains("PVC js-demo-0 is Pending (storage class: broken)"));
     world.until_condition("demo", "StorageExpanded", "Unknown", "VolumePending").await;

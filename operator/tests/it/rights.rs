@@ -123,17 +123,14 @@ async fn a_role_from_before_accounts_and_network_policies_runs_clusters_and_unin
     world.run_operator(context_at(client.clone(), &world.namespace));
     world.secret("users", &[("app", "x")]).await;
     world.apply("demo", spec(1)).await.unwrap();
-    world.until_condition("demo", "Reconciled", "True", "Success").await;
+    // The servers start, but the policy must not be left out silently.
+    let mut cluster = world.until_condition("demo", "Reconciled", "False", "ApiError").await;
+    assert!(message(&cluster, "Reconciled").contains("networkpolicies"));
+    world.api::<k8s_openapi::api::apps::v1::StatefulSet>().get("demo").await.unwrap();
     let refused = uninstall::run(client, &settings, false).await.unwrap_err().to_string();
     assert!(refused.contains(&format!("NatsCluster {}/demo", world.namespace)), "{refused}");
 
-    // A policy that is asked for must not be left out silently.
-    world.apply("demo", with(spec(1), json!({ "networkPolicy": {} }))).await.unwrap();
-    let cluster = world.until_condition("demo", "Reconciled", "False", "ApiError").await;
-    assert!(message(&cluster, "Reconciled").contains("networkpolicies"));
-
     // Nor may accounts that are configured be dropped because they cannot be listed.
-    let mut cluster = cluster;
     cluster.status.as_mut().unwrap().accounts.insert("shop".to_owned(), "shop/shop".to_owned());
     let client = Client::try_from(apiserver::config_of(Some("old")).await).unwrap();
     let listed = listing::of_cluster(&context_at(client, &world.namespace), &cluster).await;

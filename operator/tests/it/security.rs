@@ -135,7 +135,8 @@ async fn what_is_to_be_retained_serves_the_next_cluster_of_the_name() {
     let mut world = World::empty().await;
     world.secret("users", &[("app", "x")]).await;
     world.start_operator().await;
-    let retained = with(spec(1), json!({ "deletionPolicy": "Retain" }));
+    let storage = json!({ "retention": { "whenDeleted": "Delete" } });
+    let retained = with(spec(1), json!({ "deletionPolicy": "Retain", "storage": storage }));
     world.apply("demo", retained.clone()).await.unwrap();
     let secrets: Api<Secret> = world.api();
     let first = until("the authority", async || secrets.get_opt("demo-ca").await.unwrap()).await;

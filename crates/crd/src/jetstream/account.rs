@@ -33,7 +33,12 @@ use super::status::AccountStatus;
     ),
     printcolumn(name = "Server", type_ = "string", json_path = ".status.server.name"),
     printcolumn(name = "Streams", type_ = "integer", json_path = ".status.usage.streams"),
-    printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
+    printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    printcolumn(
+        name = "Message",
+        type_ = "string",
+        json_path = r#".status.conditions[?(@.type=="Ready")].message"#
+    )
 )]
 #[serde(rename_all = "camelCase")]
 pub struct AccountSpec {

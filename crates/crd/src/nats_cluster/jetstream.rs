@@ -497,7 +497,7 @@ impl VolumeRetention {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Retention {
-    /// Retain or Delete the PVCs when the NatsCluster is deleted.
+    /// Retain or Delete the PVCs, the CA and the credentials when the NatsCluster is deleted.
     #[serde(default)]
     pub when_deleted: VolumeRetention,
     /// Retain or Delete a server's PVC when it is scaled away. Hibernation always retains PVCs.

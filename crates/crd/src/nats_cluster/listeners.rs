@@ -19,6 +19,10 @@ pub struct Clients {
     /// TLS for client connections. Disabled if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<ClientTls>,
+    /// Confirms that passwords may cross the network in clear text. Required without tls if the Service is a load
+    /// balancer or node port, or with externalAccess.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_tls: bool,
     /// Maximum number of client connections per server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 10_000_000))]
@@ -61,6 +65,7 @@ impl Default for Clients {
         Self {
             port: default_client_port(),
             tls: None,
+            no_tls: false,
             max_connections: None,
             max_payload: None,
             max_pending: None,
@@ -339,7 +344,8 @@ pub struct Monitoring {
     #[serde(default = "default_monitoring_port")]
     #[schemars(range(min = 1, max = 65_535))]
     pub port: i32,
-    /// The Service `<name>-monitoring`. None if omitted. The port has no authentication.
+    /// The Service `<name>-monitoring`. None if omitted. The port has no authentication, and admits only the
+    /// peers in networkPolicy.monitoringFrom from outside the namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<Service>,
 }

@@ -67,6 +67,7 @@ pub const REPLICAS_MAX: i32 = 35;
     printcolumn(name = "Version", type_ = "string", json_path = ".status.version.current"),
     printcolumn(name = "Status", type_ = "string", json_path = ".status.phase"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    printcolumn(name = "Message", type_ = "string", json_path = ".status.message"),
     printcolumn(name = "Config", type_ = "string", json_path = ".status.config.appliedHash", priority = 1),
     printcolumn(name = "Image", type_ = "string", json_path = ".status.image.desired", priority = 1),
     printcolumn(name = "JetStream", type_ = "string", json_path = r#".status.conditions[?(@.type=="JetStreamHealthy")].reason"#, priority = 1),
@@ -125,6 +126,10 @@ pub const REPLICAS_MAX: i32 = 35;
         .message("the console needs port 8080: give the other listener another number, or set websocket.port"),
     validation = Rule::new("!has(self.externalAccess) || !has(self.clients.advertise)")
         .message("externalAccess gives each server its own advertised address: remove clients.advertise"),
+    validation = stays_encrypted("clients", "has(self.externalAccess) || self.service.type != 'ClusterIP'")
+        .message("client passwords would leave the cluster in clear text: set clients.tls, or confirm with clients.noTls"),
+    validation = stays_encrypted("mqtt", "has(self.mqtt) && self.mqtt.service.type != 'ClusterIP'")
+        .message("MQTT passwords would leave the cluster in clear text: set mqtt.tls, or confirm with mqtt.noTls"),
     validation = Rule::new("!has(self.clients.noAuthUser) || self.auth.allowAnonymous")
         .message("clients.noAuthUser lets clients in without a password: set auth.allowAnonymous to true as well, or remove noAuthUser"),
     validation = Rule::new("!has(oldSelf.jetstream) || !has(self.jetstream) || has(self.storage.ephemeral) == has(oldSelf.storage.ephemeral)")
@@ -215,8 +220,8 @@ pub struct NatsClusterSpec {
     #[serde(default)]
     pub auth: Auth,
 
-    /// Other namespaces that may create NatsAccounts on this cluster, and streams and autoscalers in the accounts
-    /// of auth.accounts. None if omitted.
+    /// Other namespaces that may create NatsAccounts on this cluster, which gives no access to auth.accounts. In the
+    /// auth modes None, Token and Jwt, they may create streams and autoscalers in any account. None if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allowed_namespaces: Option<AllowedNamespaces>,
 
@@ -228,7 +233,8 @@ pub struct NatsClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external_access: Option<ExternalAccess>,
 
-    /// Restricts connections to the server pods. No NetworkPolicy is created if omitted.
+    /// Restricts connections to all ports of the server pods. If omitted, only the monitoring port is restricted, or
+    /// nothing if another NetworkPolicy selects the pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network_policy: Option<NetworkPolicy>,
 
@@ -322,10 +328,10 @@ pub struct NatsClusterSpec {
     #[serde(default, skip_serializing_if = "is_false")]
     pub hibernate: bool,
 
-    /// Delete or Retain. Retain keeps the generated CA and the operator's credentials when the cluster is
-    /// deleted. For PVCs, see storage.retention.
-    #[serde(default)]
-    pub deletion_policy: DeletionPolicy,
+    /// Retain keeps the CA and the credentials even if storage.retention.whenDeleted is Delete. Delete is the same
+    /// as no value, and deletes no volume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deletion_policy: Option<DeletionPolicy>,
 
     /// Waits for the Secrets `<name>-operator` and `<name>-ca` instead of generating them. Supply them from a secret
     /// store, so that a rebuilt cluster has the same NatsUser credentials and CA.
@@ -361,6 +367,15 @@ const fn default_replicas() -> i32 {
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]
 const fn is_false(value: &bool) -> bool {
     !*value
+}
+
+/// Refuses an update that exposes a listener without `tls` or `noTls`. A rule for creation too would block every update
+/// of a cluster that is already exposed, so [`validate::validate_new`] checks new ones.
+fn stays_encrypted(listener: &str, is_exposed: &str) -> kube::core::Rule {
+    let new = format!(
+        "({is_exposed}) && !has(self.{listener}.tls) && !(has(self.{listener}.noTls) && self.{listener}.noTls)"
+    );
+    kube::core::Rule::new(format!("!({new}) || {}", new.replace("self.", "oldSelf.")))
 }
 
 /// Refuses to lower the size below that of a bound PVC. A size that never took effect can be corrected.

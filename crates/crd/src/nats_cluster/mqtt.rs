@@ -19,6 +19,10 @@ pub struct Mqtt {
     /// TLS for MQTT connections. Disabled if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<ListenerTls>,
+    /// Confirms that passwords may cross the network in clear text. Required without tls if the Service is a load
+    /// balancer or node port.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_tls: bool,
     /// User assigned to MQTT clients that send no credentials. Requires auth.allowAnonymous.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 128))]

@@ -32,7 +32,8 @@ pub struct WebSocket {
     /// Requires a browser's Origin header to match the Host header.
     #[serde(default)]
     pub same_origin: bool,
-    /// Origins that browsers may connect from, such as `https://app.example.com`. All if omitted.
+    /// Origins that browsers may connect from, such as `https://app.example.com`. If omitted, pages of other origins
+    /// need credentials of their own.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 512)))]
     pub allowed_origins: Vec<String>,
@@ -117,7 +118,7 @@ pub struct NetworkPolicy {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub clients_from: Option<Vec<NetworkPolicyPeer>>,
-    /// Peers that may use the monitoring port, such as Prometheus.
+    /// Peers that may use the monitoring port besides this namespace and the operator, such as Prometheus.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub monitoring_from: Vec<NetworkPolicyPeer>,

@@ -247,13 +247,12 @@ fn default_grace_period() -> Duration {
     Duration::seconds(10)
 }
 
-/// What happens to certificates and generated passwords when the cluster is deleted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// What happens to the CA and the operator's credentials when the cluster is deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum DeletionPolicy {
-    /// They go with the cluster.
-    #[default]
+    /// They go if the volumes do. This must never delete a volume, because it was once the stored default.
     Delete,
-    /// The certificate authority and the operator's password stay for a cluster of the same name.
+    /// They stay for a cluster of the same name, even without the volumes.
     Retain,
 }
 

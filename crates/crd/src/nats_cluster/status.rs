@@ -25,6 +25,9 @@ pub struct NatsClusterStatus {
     /// One-word summary: the most specific problem, otherwise the current activity.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub phase: String,
+    /// The cause of a problem, for the MESSAGE column.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub message: String,
     /// Number of pods.
     #[serde(default)]
     pub replicas: i32,

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 
 use super::auth::{AuthMode, Permissions, SubjectRules};
 use super::backup::Backup;
-use super::{NatsClusterSpec, links, overlay, sizes};
+use super::listeners::ServiceType;
+use super::{NatsCluster, NatsClusterSpec, links, overlay, sizes};
 use crate::common::{Duration, DurationError, Size};
 
 /// Why a spec cannot be acted on. Each text says what to change.
@@ -138,6 +139,14 @@ pub enum SpecError {
         /// The listener's field.
         listener: &'static str,
     },
+    /// A Service leaves the cluster without encryption.
+    #[error(
+        "the Service of `{listener}` carries passwords out of the cluster in clear text: set {listener}.tls, or confirm with {listener}.noTls"
+    )]
+    Unencrypted {
+        /// The listener's field.
+        listener: &'static str,
+    },
     /// The backup interval is out of range.
     #[error("backup.interval is {text}: choose a value from 10s to 24h")]
     BackupInterval {
@@ -199,6 +208,32 @@ pub fn validate(spec: &NatsClusterSpec) -> Result<(), SpecError> {
         }
     }
     Ok(())
+}
+
+/// Checks the rules that must not stop a running cluster, unless this one has been configured before.
+///
+/// # Errors
+/// The first rule that is broken.
+pub fn validate_new(cluster: &NatsCluster) -> Result<(), SpecError> {
+    let was_configured = cluster.status.as_ref().is_some_and(|status| status.config.is_some());
+    if was_configured { Ok(()) } else { check_encryption(&cluster.spec) }
+}
+
+/// Checks that each Service that leaves the cluster has `tls` or `noTls`. The other listeners always need one of them.
+///
+/// # Errors
+/// The first listener that has neither.
+pub fn check_encryption(spec: &NatsClusterSpec) -> Result<(), SpecError> {
+    let is_exposed = spec.external_access.is_some() || spec.service.type_ != ServiceType::ClusterIP;
+    if is_exposed && spec.clients.tls.is_none() && !spec.clients.no_tls {
+        return Err(SpecError::Unencrypted { listener: "clients" });
+    }
+    match &spec.mqtt {
+        Some(it) if it.service.type_ != ServiceType::ClusterIP && it.tls.is_none() && !it.no_tls => {
+            Err(SpecError::Unencrypted { listener: "mqtt" })
+        }
+        _ => Ok(()),
+    }
 }
 
 fn check_certificates(spec: &NatsClusterSpec) -> Result<(), SpecError> {

@@ -23,7 +23,7 @@ use crate::kubernetes::secrets::{absent, missing, named, not_supplied};
 use crate::live::jwts;
 use crate::nats::trust;
 use crate::objects::files::{self, TlsFiles};
-use crate::objects::identity::{Identity, prune_protection};
+use crate::objects::identity::Identity;
 use crate::objects::secrets::{self, text};
 
 /// A bcrypt hash of zero bits, which no known password has. It locks a new user until its Secret exists.
@@ -107,9 +107,6 @@ pub async fn gather(context: &Context, observed: &Observed<'_>) -> Result<Materi
         }
     }
     check_operator_certificate(cluster, observed)?;
-    if !cluster.spec.supplied_secrets {
-        protect_retained(context, identity, observed).await?;
-    }
     let keys = token_keys::current(context, cluster, observed).await?;
     let certificates_hash = files_hash(observed, keys.as_ref().map(|keys| keys.text.as_str()))?;
     let auth = auth::Sources {
@@ -154,22 +151,6 @@ fn check_operator_certificate(cluster: &NatsCluster, observed: &Observed<'_>) ->
     trust::client_config(None, "", &field("tls.crt")?, &field("tls.key")?)
         .map(|_| ())
         .map_err(|error| Error::BadSecret { name: name.to_owned(), problem: error.to_string() })
-}
-
-/// Keeps Argo CD from pruning generated Secrets that have no owner reference.
-async fn protect_retained(
-    context: &Context,
-    identity: &Identity,
-    observed: &Observed<'_>,
-) -> Result<(), Error> {
-    for secret in observed.live.operator.iter().chain(&observed.live.authority) {
-        let missing = prune_protection(secret.annotations());
-        if secret.owner_references().is_empty() && !missing.is_empty() {
-            let change = serde_json::json!({ "metadata": { "annotations": missing } });
-            context.writer.merge::<Secret>(&identity.namespace, &secret.name_any(), &change).await?;
-        }
-    }
-    Ok(())
 }
 
 /// Creates the Secret with the operator's password and the seed of all salts, unless it exists.

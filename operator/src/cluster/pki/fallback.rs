@@ -1,5 +1,6 @@
 //! Lets a listener keep its earlier settings until its new certificate is usable, so that other changes go on. Pure.
 
+use crd::nats_cluster::validate::{SpecError, check_encryption};
 use crd::{NatsCluster, NatsClusterSpec, annotation};
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
@@ -31,7 +32,12 @@ pub fn cluster(observed: &Observed<'_>) -> Option<Box<NatsCluster>> {
         }
     }
     let spec = serde_json::from_value(spec).ok().filter(|spec| *spec != observed.cluster.spec)?;
-    Some(Box::new(NatsCluster { spec, ..observed.cluster.clone() }))
+    // A Service that was to leave the cluster with TLS must not do so without.
+    let type_ = observed.live.service.as_ref().and_then(|service| service.spec.as_ref()?.type_.as_deref());
+    let would_expose = check_encryption(&spec) == Err(SpecError::Unencrypted { listener: "clients" })
+        && observed.cluster.spec.clients.tls.is_some()
+        && type_.is_none_or(|it| it == "ClusterIP");
+    (!would_expose).then(|| Box::new(NatsCluster { spec, ..observed.cluster.clone() }))
 }
 
 /// Whether a listener has to wait for cert-manager or the user.

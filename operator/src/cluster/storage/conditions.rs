@@ -1,7 +1,7 @@
 //! The conditions that depend on the PVCs. Pure.
 
 use crd::common::quantity_bytes;
-use crd::conditions::{self, ConditionType, Finding, Reason, Status, finding};
+use crd::conditions::{ConditionType, Finding, Reason, Status, finding};
 
 use super::Outcome;
 use super::expansion::Growth;
@@ -67,14 +67,12 @@ pub fn expanded(observed: &Observed<'_>, outcome: &Outcome, has_failed: bool) ->
     }
 }
 
-/// `SettingsPlausible`, for a size that has probably lost its unit.
+/// A size that has probably lost its unit.
 #[must_use]
-pub fn plausible(observed: &Observed<'_>) -> Option<Finding> {
+pub fn mistake(observed: &Observed<'_>) -> Option<String> {
     let size = observed.volume().map(|volume| volume.size);
     let tiny = size.filter(|size| quantity_bytes(size).is_some_and(|bytes| bytes < VOLUME_BYTES_MIN));
-    let mistake = tiny
-        .map(|size| format!("storage.volume.size is {size}, which is less than 1Mi: add a unit, as in 10Gi"));
-    conditions::plausibility(observed.cluster.status.as_ref().map_or(&[], |own| &own.conditions), mistake)
+    tiny.map(|size| format!("storage.volume.size is {size}, which is less than 1Mi: add a unit, as in 10Gi"))
 }
 
 /// Names the PVCs that do not have the storage class of the spec, with the way to migrate them.

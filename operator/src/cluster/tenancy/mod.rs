@@ -39,7 +39,7 @@ use plan::{Facts, Plan};
 pub struct Outcome {
     /// The NatsAccounts in the configuration that was written, by NATS account name.
     pub accounts: Option<BTreeMap<String, String>>,
-    /// When a credential rotation needs the next reconcile.
+    /// When a credential rotation or a deletion needs the next reconcile.
     pub wake_at: Option<Timestamp>,
 }
 

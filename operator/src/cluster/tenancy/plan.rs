@@ -10,7 +10,7 @@ use std::sync::Arc;
 use config::lang::{self, Value};
 use crd::conditions::Reason;
 use crd::jetstream::account::{AllowedNamespaces, NamespaceFacts};
-use crd::nats_account::{Key, NatsAccountSpec};
+use crd::nats_account::{DeletionPolicy, Key, NatsAccountSpec};
 use crd::nats_user::{AuthType, Credentials, NatsUserSpec};
 use crd::{NatsAccount, NatsCluster, NatsUser};
 use k8s_openapi::api::core::v1::Secret;
@@ -146,6 +146,14 @@ impl Plan {
         self.accounts.iter().filter_map(|account| account.admitted.as_ref()).map(block).collect()
     }
 
+    /// The NATS names of the configured accounts whose deletion deletes their streams.
+    #[must_use]
+    pub fn purgeable(&self) -> Vec<String> {
+        let deleting =
+            self.accounts.iter().filter(|it| it.object.spec.deletion_policy == DeletionPolicy::Delete);
+        deleting.filter_map(|it| Some(it.admitted.as_ref()?.name.clone())).collect()
+    }
+
     /// The fingerprints of all configured accounts and users.
     pub fn fingerprints(&self) -> impl Iterator<Item = String> {
         let accounts = self.accounts.iter().filter_map(|it| it.admitted.as_ref()).map(Account::fingerprint);
@@ -188,9 +196,7 @@ pub fn build(facts: &Facts, Tenants { mut accounts, mut users }: Tenants) -> Pla
         free_bytes: ACCOUNTS_BYTES_MAX,
     };
     let is_guest = |account: &NatsAccount| account.namespace() != facts.cluster.namespace();
-    accounts.sort_by_cached_key(|it| {
-        (standing(&it.spec, accepted_account(it)), is_guest(it), age(it))
-    });
+    accounts.sort_by_cached_key(|it| (standing(&it.spec, accepted_account(it)), is_guest(it), age(it)));
     let mut accounts: Vec<_> = accounts.into_iter().map(|account| planner.account(account)).collect();
     accounts.sort_by_cached_key(|account| age(&account.object));
     link(&mut accounts);
@@ -271,9 +277,9 @@ impl Planner<'_> {
     fn account(&mut self, object: NatsAccount) -> Decision<NatsAccount, Account> {
         let name = object.account_name();
         let (admitted, failure) = match self.check_account(&object, &name) {
-            Ok(()) => with_fallback(&object.spec, accepted_account(&object), |spec| {
-                self.admit_account(&name, spec)
-            }),
+            Ok(()) => {
+                with_fallback(&object.spec, accepted_account(&object), |spec| self.admit_account(&name, spec))
+            }
             Err(failure) => (None, Some(failure)),
         };
         Decision { object, admitted, failure }
@@ -374,8 +380,7 @@ impl Planner<'_> {
 
     fn admit_user(&mut self, object: &NatsUser, account: &str, spec: &NatsUserSpec) -> Result<User, Failure> {
         let schedule = Schedule::parse(spec.rotation.as_ref())?;
-        let bars_leafnodes =
-            self.facts.cluster.spec.may_accept_leafnodes();
+        let bars_leafnodes = self.facts.cluster.spec.may_accept_leafnodes();
         // Any password user validates the same settings, and needs no issuer in the configuration.
         let own_key = spec.public_key.as_deref().map(entries::nkey_user);
         let sample = own_key.clone().unwrap_or_else(|| entries::password_user("user", "password"));

@@ -1,26 +1,30 @@
-//! The deletion of a NatsAccount. It never deletes a stream.
+//! The deletion of a NatsAccount. Its streams stay on disk, unless its policy is `Delete` and no other resource
+//! declares them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crd::conditions::Reason;
+use crd::jetstream::options::{self, AssetOptions};
+use crd::jetstream::{Account, Consumer, KeyValue, ObjectStore, Stream};
 use crd::nats_account::{DeletionPolicy, FINALIZER, Key};
-use crd::{FIELD_MANAGER, NatsAccount};
+use crd::{FIELD_MANAGER, NatsAccount, NatsCluster};
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
 use kube::runtime::events::EventType;
+use serde_json::json;
 
 use super::failure::Failure;
+use super::listing;
 use crate::cluster::observed::Observed;
 use crate::context::Context;
 use crate::error::Error;
 use crate::events;
-use crate::kubernetes::renames;
+use crate::kubernetes::writer::Object;
 use crate::nats::system;
 
-/// Streams that a message names.
-const NAMED_MAX: usize = 5;
-
-/// Stream names by account.
-type Streams = BTreeMap<String, BTreeSet<String>>;
+/// How long a retained account waits for resources that delete their data through it. An uninstall deletes them
+/// together with the account, in any order.
+const GRACE: SignedDuration = SignedDuration::from_secs(30);
 
 /// Takes the deleted accounts that may go out of `accounts`. Returns why each of the others must stay.
 ///
@@ -32,35 +36,12 @@ pub async fn release(
     accounts: &mut Vec<NatsAccount>,
 ) -> Result<BTreeMap<Key, Failure>, Error> {
     let mut blocked = BTreeMap::new();
-    let mut listed = None;
     for account in accounts.iter().filter(|account| account.metadata.deletion_timestamp.is_some()) {
-        let is_held = account.finalizers().iter().any(|finalizer| finalizer == FINALIZER);
-        // An account that was never configured has no streams of its own.
-        let name = account.status.as_ref().and_then(|status| status.account_name.as_ref());
-        let kept_until =
-            renames::successor_deadline(&context.settings, account).filter(|until| observed.now < *until);
-        let is_protected = account.spec.deletion_policy == DeletionPolicy::Protect;
-        let mut leaves_nothing = accounts.iter().any(|other| succeeds(other, account));
-        let at_stake = name.filter(|_| is_held && !leaves_nothing && observed.cluster.jetstream().is_some());
-        // Retained streams would survive the gap of a rename only if they are on disk.
-        if let Some(until) = kept_until.filter(|_| at_stake.is_some() && !is_protected) {
-            let message =
-                format!("the account is kept until {until:.0}, in case a renamed NatsAccount takes it over");
-            blocked.insert(Key::of(account), Failure::new(Reason::Deleting, message));
-            continue;
-        }
-        if let Some(name) = at_stake.filter(|_| is_protected) {
-            if listed.is_none() {
-                listed = Some(streams(observed).await);
+        let has_data = holds_data(observed.cluster, account, accounts);
+        match Box::pin(finalize(context, observed, account, has_data)).await {
+            Ok(wait) => {
+                blocked.extend(wait.map(|text| (Key::of(account), Failure::new(Reason::Deleting, text))))
             }
-            if let Some(failure) = obstacle(listed.as_ref().and_then(Option::as_ref), name) {
-                blocked.insert(Key::of(account), failure);
-                continue;
-            }
-            leaves_nothing = true;
-        }
-        match let_go(context, account, leaves_nothing).await {
-            Ok(()) => {}
             Err(error @ Error::Stopped(_)) => return Err(error),
             // An admission policy may refuse this one object, which must not stop the cluster.
             Err(error) => _ = blocked.insert(Key::of(account), error.into()),
@@ -72,54 +53,119 @@ pub async fn release(
     Ok(blocked)
 }
 
-/// Whether `other` takes over the account of `deleted` with its streams, as after a rename.
-fn succeeds(other: &NatsAccount, deleted: &NatsAccount) -> bool {
-    other.metadata.deletion_timestamp.is_none()
-        && other.namespace() == deleted.namespace()
-        && other.account_name() == deleted.account_name()
+/// Whether the cluster's streams under this account's name are its own, and no successor takes them over.
+fn holds_data(cluster: &NatsCluster, account: &NatsAccount, all: &[NatsAccount]) -> bool {
+    let name = account.account_name();
+    let succeeds = |other: &NatsAccount| {
+        other.metadata.deletion_timestamp.is_none()
+            && [account.namespace(), cluster.namespace()].contains(&other.namespace())
+            && other.account_name() == name
+    };
+    cluster.jetstream().is_some()
+        && account.finalizers().iter().any(|finalizer| finalizer == FINALIZER)
+        && account.status.as_ref().is_some_and(|status| status.account_name.is_some())
+        && !cluster.spec.auth.accounts.iter().any(|inline| inline.name == name)
+        && !all.iter().any(succeeds)
 }
 
-/// Removes the finalizer. Unless the account is empty or has a successor, an event says that its streams remain.
+/// Whether the account was deleted only a moment ago.
+#[must_use]
+pub fn is_in_grace(account: &NatsAccount, now: Timestamp) -> bool {
+    account.metadata.deletion_timestamp.as_ref().is_some_and(|at| now.duration_since(at.0) < GRACE)
+}
+
+/// Lets the account go, or returns what it waits for.
+async fn finalize(
+    context: &Context,
+    observed: &Observed<'_>,
+    account: &NatsAccount,
+    has_data: bool,
+) -> Result<Option<String>, Error> {
+    let deletes = account.spec.deletion_policy == DeletionPolicy::Delete;
+    if has_data && context.settings.jetstream_kinds && (deletes || is_in_grace(account, observed.now)) {
+        let users = [
+            first_user::<Stream>(context, account, deletes).await?,
+            first_user::<KeyValue>(context, account, deletes).await?,
+            first_user::<ObjectStore>(context, account, deletes).await?,
+            first_user::<Consumer>(context, account, deletes).await?,
+            // An Account stands for the resources that connect through it.
+            first_user::<Account>(context, account, true).await?,
+        ];
+        if let Some(user) = users.into_iter().flatten().next() {
+            let remedy =
+                if deletes { ": delete it, or set deletionPolicy to Retain to keep the data" } else { "" };
+            return Ok(Some(format!("waiting for the deletion of {user}, which uses the account{remedy}")));
+        }
+    }
+    if has_data && deletes {
+        context.writer.checkpoint()?;
+        if let Err(cause) = purge(observed, &account.account_name()).await {
+            return Ok(Some(format!(
+                "the streams cannot be deleted ({cause}): wait for the cluster, or set deletionPolicy to Retain"
+            )));
+        }
+    }
+    let_go(context, account, has_data && !deletes).await.map(|()| None)
+}
+
+/// A resource of this kind that uses the account: `any`, or else one that deletes its data.
+async fn first_user<K: Object>(
+    context: &Context,
+    account: &NatsAccount,
+    any: bool,
+) -> Result<Option<String>, Error> {
+    let is_awaited = |object: &K| {
+        let Ok(spec) = serde_json::from_value::<AssetOptions>(json!(object)["spec"].take()) else {
+            return false;
+        };
+        let key = |namespace: &str, name: &str| Key {
+            namespace: if namespace.is_empty() { Key::of(object).namespace } else { namespace.to_owned() },
+            name: name.to_owned(),
+        };
+        let uses = match (&spec.account_ref, &spec.cluster_ref) {
+            (Some(it), _) => it.is_nats_account() && key(&it.namespace, &it.name) == Key::of(account),
+            (_, Some(it)) => {
+                key(&it.namespace, &it.name) == account.cluster() && it.account == account.account_name()
+            }
+            (None, None) => false,
+        };
+        // A resource that is not allowed to use the account must not be able to hold it.
+        let is_refused = || {
+            json!(object)["status"]["conditions"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .any(|it| it["reason"] == Reason::GrantMissing.as_str())
+        };
+        uses && !is_refused()
+            && (any
+                || spec.deletion(context.settings.default_deletion_policy) == options::DeletionPolicy::Delete)
+    };
+    let mut objects = listing::all::<K>(context).await?.into_iter().filter_map(|guard| guard.0.ok());
+    Ok(objects.find(is_awaited).map(|object| format!("{} `{}`", K::kind(&()), Key::of(&object))))
+}
+
+async fn purge(observed: &Observed<'_>, account: &str) -> Result<(), String> {
+    let access = observed.access().map_err(|error| error.to_string())?;
+    let target = access
+        .and_then(|access| access.target(observed.informed_server()?))
+        .ok_or("JetStream is unavailable")?;
+    tracing::info!(cluster = observed.identity.name, account, "deleting the streams of an account");
+    system::administer(&target, &system::purge(account), &json!({})).await.map_err(|error| error.public())
+}
+
+/// Removes the finalizer. If the account `may_leave_streams`, an event says so.
 ///
 /// # Errors
 /// If the API server refuses.
-pub async fn let_go(context: &Context, account: &NatsAccount, leaves_nothing: bool) -> Result<(), Error> {
-    if context.writer.set_finalizer_of(account, FINALIZER, FIELD_MANAGER, false).await? && !leaves_nothing {
-        let note =
-            format!("removed account {}; any streams stay on the servers' volumes", account.account_name());
-        events::publish(context, account, &events::event(EventType::Warning, "Retained", "Delete", note))
+pub async fn let_go(context: &Context, account: &NatsAccount, may_leave_streams: bool) -> Result<(), Error> {
+    if context.writer.set_finalizer_of(account, FINALIZER, FIELD_MANAGER, false).await? && may_leave_streams {
+        let note = format!(
+            "removed account {}; any file streams stay on the servers' volumes for a NatsAccount of that accountName",
+            account.account_name()
+        );
+        events::publish(context, account, &events::event(EventType::Normal, "Retained", "Delete", note))
             .await;
     }
     Ok(())
-}
-
-/// The streams on all servers; `None` unless every server answered.
-async fn streams(observed: &Observed<'_>) -> Option<Streams> {
-    let access = observed.access().ok()??;
-    let mut streams = Streams::new();
-    for ordinal in 0..observed.live.size().max(1) {
-        let server =
-            observed.live.servers.iter().find(|server| server.ordinal == ordinal && server.is_ready())?;
-        let names = system::stream_names(&access.target(server)?).await;
-        let names =
-            names.inspect_err(|error| tracing::warn!(pod = server.pod, %error, "cannot list streams"));
-        for (account, stream) in names.ok()? {
-            streams.entry(account).or_default().insert(stream);
-        }
-    }
-    Some(streams)
-}
-
-fn obstacle(streams: Option<&Streams>, account: &str) -> Option<Failure> {
-    let cause = match streams {
-        None => "not every server can be asked for the account's streams: wait for the cluster".to_owned(),
-        Some(streams) => {
-            let names = streams.get(account)?;
-            let shown: Vec<&str> = names.iter().take(NAMED_MAX).map(String::as_str).collect();
-            format!("the account has {} stream(s), including {}: delete them", names.len(), shown.join(", "))
-        }
-    };
-    let message =
-        format!("deletion is blocked because {cause}, or set deletionPolicy to Retain to leave them on disk");
-    Some(Failure::new(Reason::Protected, message))
 }

@@ -10,7 +10,7 @@ use crd::nats_user::{AuthType, Credentials, NatsUserStatus, USER_LABEL};
 use crd::{FIELD_MANAGER, NatsAccount, NatsUser};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Secret;
-use k8s_openapi::jiff::Timestamp;
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::api::ObjectMeta;
 use kube::runtime::events::{Event, EventType};
 use kube::{Resource, ResourceExt};
@@ -20,7 +20,7 @@ use super::Outcome;
 use super::blocks::Credential;
 use super::failure::Failure;
 use super::plan::{self, Account, Decision, Plan, User};
-use super::{listing, origin, rotation, status};
+use super::{listing, origin, removal, rotation, status};
 use crate::cluster::config::Wanted;
 use crate::cluster::observed::Observed;
 use crate::context::Context;
@@ -32,6 +32,8 @@ use crate::objects::secrets;
 
 /// Users that are written concurrently.
 const CONCURRENCY: usize = 8;
+/// No watch reports that the resources which a deleted account waits for are gone.
+const DELETION_POLL: SignedDuration = SignedDuration::from_secs(2);
 /// Every key that a user's Secret can have.
 const SECRET_KEYS: [&str; 5] = ["url", "ca.crt", "username", "password", "user.nk"];
 
@@ -59,6 +61,9 @@ pub async fn publish(
     let mut outcome = Outcome { accounts: Some(plan.owners()), wake_at: None };
     for account in &plan.accounts {
         status::contain(reporter.account(account).await)?;
+        if removal::is_in_grace(&account.object, observed.now) {
+            outcome.wake_at = Some(observed.now + DELETION_POLL);
+        }
     }
     for users in plan.users.chunks(CONCURRENCY) {
         for result in join_all(users.iter().map(|user| reporter.user(user)).collect::<Vec<_>>()).await {

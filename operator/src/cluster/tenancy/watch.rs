@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crd::nats_account::Key;
+use crd::nats_account::{DeletionPolicy, Key};
 use crd::{NatsAccount, NatsCluster, NatsUser};
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
+use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use kube::api::PartialObjectMeta;
 use kube::core::DeserializeGuard;
@@ -129,11 +130,15 @@ async fn sweep(context: &Arc<Context>, changed: &BTreeSet<Key>, wake: &impl Fn(&
         if changed.contains(&key) {
             wake(&cluster);
         }
-        if !clusters.contains(&cluster) && context.settings.manages(account) {
+        // A paused or failing cluster must not hold up the deletion of a retained account.
+        let is_overdue = account.metadata.deletion_timestamp.is_some()
+            && account.spec.deletion_policy != DeletionPolicy::Delete
+            && !removal::is_in_grace(account, Timestamp::now());
+        if (is_overdue || !clusters.contains(&cluster)) && context.settings.manages(account) {
             let failure = Failure::unavailable("NatsCluster", &cluster, &key.namespace);
             let old = account.status.clone().unwrap_or_default().conditions;
             status::contain(match account.metadata.deletion_timestamp {
-                Some(_) => removal::let_go(context, account, false).await,
+                Some(_) => removal::let_go(context, account, true).await,
                 None => status::fail(context, account, &old, &failure).await,
             })?;
         }

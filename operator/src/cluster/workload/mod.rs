@@ -8,6 +8,7 @@ pub mod scratch_volumes;
 pub mod serving;
 
 use crd::NatsCluster;
+use crd::annotation::RESTART_AT;
 use crd::common::quantity_bytes;
 use crd::conditions::{ConditionType, Finding, Reason, finding};
 use crd::nats_cluster::pod::Image;
@@ -80,6 +81,7 @@ pub fn plan(observed: &Observed<'_>, settings: &Settings, replicas: i32, restart
     if cluster.spec.topology_spread_constraints.is_none() && !runs_without_anti_affinity(observed) {
         stateful_set::prefer_separate_nodes(&mut wanted);
     }
+    keep_restart_request(observed, &mut wanted);
     serving::label_template(observed, inputs.image, &mut wanted);
     // Applications must not create empty streams before a bootstrap has restored them.
     let client =
@@ -95,6 +97,17 @@ pub fn plan(observed: &Observed<'_>, settings: &Settings, replicas: i32, restart
             _ => Step::Apply(wanted),
         },
     })
+}
+
+/// Only a new value of `restart-at` restarts the servers. A deployment tool may remove the annotation at any time.
+fn keep_restart_request(observed: &Observed<'_>, wanted: &mut StatefulSet) -> Option<()> {
+    let last = match &observed.live.stateful_set {
+        Some(set) => set.spec.as_ref()?.template.metadata.as_ref()?.annotations.as_ref()?.get(RESTART_AT),
+        None => observed.live.servers.iter().max_by_key(|server| server.created)?.restart_at.as_ref(),
+    }?;
+    let annotations = wanted.spec.as_mut()?.template.metadata.as_mut()?.annotations.as_mut()?;
+    annotations.entry(RESTART_AT.to_owned()).or_insert_with(|| last.clone());
+    Some(())
 }
 
 /// Whether adding the default anti-affinity would restart servers, which an operator upgrade must not do.

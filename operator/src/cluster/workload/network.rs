@@ -1,8 +1,11 @@
-//! The per-server and per-listener Services, and the NetworkPolicy.
+//! The per-server and per-listener Services, the NetworkPolicy, and mistakes in their settings.
 
+use crd::nats_cluster::listeners::ServiceType;
+use crd::nats_cluster::validate;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::api::ListParams;
+use kube::core::{Selector, SelectorExt};
 use kube::{Api, ResourceExt};
 
 use super::serving;
@@ -12,13 +15,14 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::objects::services::{self, EXTERNAL_LABEL, LISTENER_LABEL};
 use crate::objects::{files, network_policy};
+use crate::settings::Settings;
 
 /// The optional network objects that should exist.
 pub struct Plan {
     services: Vec<Service>,
     /// The Services for clients, which are neither created nor deleted during a bootstrap.
     withheld: Vec<Service>,
-    policy: Option<NetworkPolicy>,
+    policy: NetworkPolicy,
 }
 
 /// Plans the objects for a StatefulSet of `replicas` pods.
@@ -62,12 +66,58 @@ pub async fn apply(
             refusals.delete::<Service>(writer, identity, &live.name_any()).await?;
         }
     }
-    match &plan.policy {
-        Some(policy) => refusals.apply(writer, &identity.namespace, policy).await.map(drop),
-        None => match writer.delete::<NetworkPolicy>(identity, &identity.name).await {
-            // With a custom role that does not cover NetworkPolicies, the operator cannot have created one.
-            Err(Error::Kube(kube::Error::Api(status))) if status.code == 403 => Ok(()),
-            result => refusals.tolerate::<NetworkPolicy, _>(&identity.name, result).map(drop),
-        },
+    let result = apply_policy(context, observed, &plan.policy).await;
+    refusals.tolerate::<NetworkPolicy, _>(&identity.name, result).map(drop)
+}
+
+/// Policies add up, so the default one would open the ports that another has closed. It then gives way.
+async fn apply_policy(
+    context: &Context,
+    observed: &Observed<'_>,
+    policy: &NetworkPolicy,
+) -> Result<(), Error> {
+    let Observed { cluster, identity, .. } = *observed;
+    if cluster.spec.network_policy.is_none() {
+        let pod = identity.labels(&cluster.spec.pod_template.labels);
+        let isolates = |other: &NetworkPolicy| {
+            let spec = other.spec.clone().unwrap_or_default();
+            other.labels().get(crd::CLUSTER_LABEL) != Some(&identity.name)
+                && spec.policy_types.iter().flatten().any(|direction| direction == "Ingress")
+                && Selector::try_from(spec.pod_selector.unwrap_or_default()).is_ok_and(|it| it.matches(&pod))
+        };
+        let api = Api::<NetworkPolicy>::namespaced(context.client.clone(), &identity.namespace);
+        let others = match api.list(&ListParams::default()).await {
+            // A rollback of the chart takes this right away before it stops the operator. The last decision stands.
+            Err(kube::Error::Api(status))
+                if status.code == 403 && api.get_opt(&identity.name).await?.is_some() =>
+            {
+                Vec::new()
+            }
+            list => list?.items,
+        };
+        if others.iter().any(isolates) {
+            return context.writer.delete::<NetworkPolicy>(identity, &identity.name).await;
+        }
     }
+    Box::pin(context.writer.apply(&identity.namespace, policy)).await.map(drop)
+}
+
+/// A setting that exposes passwords, or that the NetworkPolicy defeats.
+#[must_use]
+pub fn mistake(observed: &Observed<'_>, settings: &Settings) -> Option<String> {
+    let spec = &observed.cluster.spec;
+    let is_exposed = spec.monitoring.service.as_ref().is_some_and(|it| it.type_ != ServiceType::ClusterIP);
+    let is_closed = spec.network_policy.as_ref().is_none_or(|policy| policy.monitoring_from.is_empty());
+    let wish = if is_exposed {
+        "monitoring.service leaves the cluster"
+    } else {
+        "the operator's chart has a PodMonitor"
+    };
+    let closed = (is_closed && (is_exposed || settings.pod_monitor)).then(|| {
+        format!(
+            "{wish}, but only this namespace may reach the monitoring port: set networkPolicy.monitoringFrom, and \
+             networkPolicy.clientsFrom if clients run outside allowedNamespaces"
+        )
+    });
+    validate::check_encryption(spec).err().map(|error| error.to_string()).or(closed)
 }

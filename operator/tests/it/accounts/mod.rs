@@ -1,8 +1,10 @@
 //! NatsAccounts, NatsUsers, the auth modes and the network features of a NatsCluster.
 
+mod access;
 pub(crate) mod cert_manager;
 mod client;
 mod defaults;
+mod deletion;
 pub(crate) mod jwts;
 mod modes;
 mod network;

@@ -77,7 +77,10 @@ async fn certificates_services_and_the_network_policy_follow_the_spec() {
     until_gone::<Certificate>(&world, "demo-clients-cert").await;
     until_gone::<Service>(&world, "demo-0-external").await;
     until_gone::<Service>(&world, "demo-1-external").await;
-    until_gone::<NetworkPolicy>(&world, "demo").await;
+    until("the default NetworkPolicy", async || {
+        (world.api::<NetworkPolicy>().get("demo").await.unwrap().spec?.ingress?.len() == 2).then_some(())
+    })
+    .await;
     let issued = text(&world.api::<Secret>().get("demo-clients-tls").await.unwrap(), "tls.crt").unwrap();
     assert_eq!(x509::read(&issued).unwrap().names.last().unwrap(), "nats.example.com");
 }

@@ -19,7 +19,7 @@ use crate::support::until;
 use crate::support::world::{World, context, settings};
 
 /// A namespace with the cluster `demo`, and a tenant's namespace that it does not allow yet.
-async fn two_namespaces() -> (World, World) {
+pub(super) async fn two_namespaces() -> (World, World) {
     let (mut home, tenant) = (World::with_node().await, World::empty().await);
     home.run_operator(context(&format!("{},{}", home.namespace, tenant.namespace), None).await);
     home.apply("demo", cluster(json!({}))).await.unwrap();
@@ -136,7 +136,7 @@ async fn long_an_nkey_rotates_under_a_connected_client() {
 }
 
 #[tokio::test]
-async fn an_account_with_streams_is_not_deleted_and_its_streams_survive_retain() {
+async fn the_streams_of_a_deleted_account_serve_its_successor() {
     let (home, tenant) = two_namespaces().await;
     merge::<NatsCluster>(&home, "demo", json!({ "spec": { "allowedNamespaces": { "from": "All" } } })).await;
     account(&tenant, "shop", &home, json!({ "jetstream": { "maxStreams": 1 } })).await;
@@ -166,12 +166,7 @@ async fn an_account_with_streams_is_not_deleted_and_its_streams_survive_retain()
     apply::<Consumer>(&tenant, "worker", consumer).await.unwrap();
     until_ready::<Consumer>(&tenant, "worker").await;
     delete::<Stream>(&tenant, "orders").await;
-    tenant.api::<NatsAccount>().delete("shop", &DeleteParams::default()).await.unwrap();
-    let message = until_reason::<NatsAccount>(&tenant, "shop", "Protected").await["message"].to_string();
-    assert!(message.contains("1 stream(s), including orders"), "{message}");
-    web.send("").await.unwrap();
-    merge::<NatsAccount>(&tenant, "shop", json!({ "spec": { "deletionPolicy": "Retain" } })).await;
-    until_gone::<NatsAccount>(&tenant, "shop").await;
+    delete::<NatsAccount>(&tenant, "shop").await;
     while !web.line().await.is_empty() {}
     until_reason::<NatsUser>(&tenant, "web", "AccountMissing").await;
     // Resources that outlive their account can still be deleted.
@@ -188,16 +183,16 @@ async fn an_account_with_streams_is_not_deleted_and_its_streams_survive_retain()
 async fn an_account_reports_a_missing_or_failing_cluster_and_outlives_a_deleted_one() {
     let mut world = World::empty().await;
     world.start_operator().await;
-    account(&world, "shop", &world, json!({})).await;
+    account(&world, "shop", &world, json!({ "deletionPolicy": "Delete" })).await;
     until_reason::<NatsAccount>(&world, "shop", "ClusterMissing").await;
     world.apply("demo", cluster(json!({ "additionalConfig": { "colour": "red" } }))).await.unwrap();
     until_reason::<NatsAccount>(&world, "shop", "ClusterNotReady").await;
     world.apply("demo", cluster(json!({}))).await.unwrap();
     until_reason::<NatsAccount>(&world, "shop", "Progressing").await;
 
-    // No server runs, so nobody can tell whether there are streams.
+    // No server runs, so the streams cannot be deleted.
     world.api::<NatsAccount>().delete("shop", &DeleteParams::default()).await.unwrap();
-    until_reason::<NatsAccount>(&world, "shop", "Protected").await;
+    until_reason::<NatsAccount>(&world, "shop", "Deleting").await;
     delete::<NatsCluster>(&world, "demo").await;
     until_gone::<NatsAccount>(&world, "shop").await;
 }

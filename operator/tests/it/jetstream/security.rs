@@ -115,8 +115,8 @@ async fn a_cluster_is_used_from_another_namespace_only_where_everybody_on_the_wa
     }
     let grant = json!({ "jetstream": {}, "allowedNamespaces": { "names": [red.namespace] } });
     blue.apply("demo", with(spec(1), grant)).await.unwrap();
-    until_ready::<Stream>(&red, "direct").await;
     until_ready::<Stream>(&red, "around").await;
+    until_says::<Stream>(&red, "direct", ("Stalled", "True", "GrantMissing")).await;
 }
 
 #[tokio::test]

@@ -34,7 +34,10 @@ fn check_columns(cluster: &NatsCluster<'_>) -> Result<()> {
     let row = lines.next().context("a table without a row")?;
     let expected =
         ["NAME", "READY", "RUNNING", "DESIRED", "VERSION", "STATUS", "AGE", "CONFIG", "IMAGE", "JETSTREAM"];
-    ensure!(header == [&expected[..], &["BACKUP", "META", "LEADER"]].concat(), "{table}");
+    ensure!(
+        header == [&expected[..7], &["MESSAGE"], &expected[7..], &["BACKUP", "META", "LEADER"]].concat(),
+        "{table}"
+    );
     let varz = cluster.monitoring(0, "varz")?;
     let version = varz["version"].as_str().context("varz without a version")?;
     let config = varz["metadata"]["k8s-config-hash"].as_str().context("varz without the hash")?;

@@ -64,7 +64,7 @@ pub(super) fn uninstall_is_refused(world: &World) -> Result<()> {
 }
 
 pub(super) fn delete(world: &World) -> Result<()> {
-    // PVCs outlive their cluster by default.
+    // The PVCs, the CA and the credentials outlive their cluster by default.
     let with_volumes = [
         "secret/demo-users",
         "persistentvolumeclaim/js-demo-0",
@@ -83,7 +83,8 @@ pub(super) fn delete(world: &World) -> Result<()> {
     }
     for (cluster, kept) in clusters {
         let always = ["configmap/kube-root-ca.crt", "serviceaccount/default"];
-        let kept: BTreeSet<String> = always.iter().chain(kept).map(|&name| name.to_owned()).collect();
+        let mut kept: BTreeSet<String> = always.iter().chain(kept).map(|&name| name.to_owned()).collect();
+        kept.extend(["ca", "operator"].map(|part| format!("secret/{}-{part}", cluster.name)));
         wait::until("all objects of the cluster are gone", REMOVE_LIMIT, || {
             let left = namespaced_objects(&cluster)?;
             ensure!(left == kept, "instead of {kept:?} there is {left:?}");
