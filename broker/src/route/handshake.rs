@@ -340,15 +340,12 @@ async fn authorize(handshake: &mut Handshake, connect: &ConnectOptions) -> Resul
     }
     let user_matches = connect.user.as_deref() == Some(own.username.as_str());
     let password = Secret::new(connect.pass.clone().unwrap_or_default());
-    // A server that dials a gossiped address has only the configured text, so a bcrypt hash matches itself too.
-    let password_matches = own.password.matches(password.expose().as_bytes()) || {
-        let configured = handshake.service.password(&own.password);
-        handshake
-            .wire
-            .await_password_check(configured.matches(password), QUEUE_TIME_MAX)
-            .await
-            .unwrap_or(false)
-    };
+    let configured = handshake.service.password(&own.password);
+    let password_matches = handshake
+        .wire
+        .await_password_check(configured.matches(password), QUEUE_TIME_MAX)
+        .await
+        .unwrap_or(false);
     if user_matches && password_matches {
         return Ok(());
     }

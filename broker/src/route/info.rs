@@ -93,13 +93,18 @@ pub(super) fn connect(service: &RouteService, url: &RouteUrl) -> ConnectOptions 
     // A peer learnt from another peer has no credentials in its address: the cluster's own serve.
     let user =
         url.username.clone().or_else(|| own.map(|own| own.username.clone())).filter(|user| !user.is_empty());
-    let pass = match (&url.password, own) {
-        (Some(password), _) => Some(password.expose().to_owned()),
-        (None, Some(own)) if url.username.is_none() && user.is_some() => {
-            Some(own.password.expose().to_owned())
+    let pass = match (&url.password, &options.cluster) {
+        (Some(password), _) => Some(password),
+        (None, Some(cluster)) if url.username.is_none() && user.is_some() => {
+            // A hash is no password, but a configured route of the same user has one.
+            let mut routes = cluster.routes.iter().filter(|route| route.username == user);
+            Some(&cluster.authorization.password)
+                .filter(|own| !own.is_bcrypt())
+                .or_else(|| routes.find_map(|route| route.password.as_ref()))
         }
         _ => None,
     };
+    let pass = pass.map(|password| password.expose().to_owned());
     ConnectOptions {
         echo: true,
         verbose: false,

@@ -1,7 +1,7 @@
 //! Authorization of routes, tried from a raw socket.
 
 use serde_json::json;
-use testkit::Client;
+use testkit::{Client, Cluster, Member, Target};
 
 use super::peer::{Peer, alone, connect_line, info_line};
 
@@ -20,13 +20,19 @@ async fn a_route_password_may_be_a_bcrypt_hash() {
     let hash = bcrypt::hash("p", 4).unwrap();
     let server = alone("", &format!("authorization {{ user: r, password: \"{hash}\", timeout: 30 }}")).await;
     Peer::connected_with(&server, json!({"user": "r", "pass": "p"}), json!({})).await;
-    let mut peer = Peer::dial(server.cluster_addr()).await;
-    peer.wire.send(connect_line(json!({"user": "r", "pass": "wrong"}))).await;
-    peer.wire.expect_fatal("Authorization Violation").await;
-    if server.target().is_myelin() {
-        let server = alone("", &format!("authorization {{ user: r, password: \"{hash}\" }}")).await;
-        Peer::connected_with(&server, json!({"user": "r", "pass": hash}), json!({})).await;
+    for wrong in ["wrong", &hash] {
+        let mut peer = Peer::dial(server.cluster_addr()).await;
+        peer.wire.send(connect_line(json!({"user": "r", "pass": wrong}))).await;
+        peer.wire.expect_fatal("Authorization Violation").await;
     }
+}
+
+#[tokio::test]
+async fn a_gossiped_server_is_dialled_with_the_password_of_a_configured_route() {
+    let login =
+        format!("authorization {{ user: r, password: \"{}\", timeout: 30 }}", bcrypt::hash("p", 4).unwrap());
+    let member = || Member::new(&Target::myelin()).cluster(&login).route_user("r:p@");
+    Cluster::start(vec![member(), member(), member()]).await.await_peers_of_each(2).await;
 }
 
 #[tokio::test]
