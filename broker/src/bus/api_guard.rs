@@ -1,6 +1,7 @@
 //! Applies a requester's permissions to the contents of JetStream API requests.
 //!
-//! A consumer is refused if its creator may not publish to its dead-letter subject.
+//! A consumer is refused if its creator may not publish to its dead-letter subject, and a consumer or backup if its
+//! deliver subject would not be a permitted reply subject.
 //! The server publishes dead letters with its own rights. Only the server where a request enters knows the
 //! requester's permissions, so the check runs there, whichever server, cluster or domain holds the stream. The
 //! consumers of a backup arrive later and compressed, so a restore request takes the permissions along instead.
@@ -14,24 +15,24 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::dead_letters;
 use api::jetstream::decode::{self, Mode};
 use api::jetstream::publish_scope::PublishScope;
-use api::jetstream::request::CreateConsumerRequest;
-use api::jetstream::response::{Body, ConsumerCreate, Response, StreamRestore};
+use api::jetstream::request::{CreateConsumerRequest, Snapshot};
+use api::jetstream::response::{Body, ConsumerCreate, Response, StreamRestore, StreamSnapshot};
 use api::jetstream::staging::{Imported, ImportedConsumer};
-use routing::imports::Import;
-use routing::permission::{PatternList, Permissions, Rules};
-use routing::random::Random;
+use routing::permission::Permissions;
 use routing::session::client::is_reserved_subject;
 use serde::Deserialize;
 
 use super::dispatch::Dispatch;
-use super::{Account, Message, Origin, Sink, Subscription};
+use super::rights::{Restricted, imports_service, is_inbox_of, leads_to, scope_of};
+use super::{Account, Message, Origin, Sink};
 
-/// The requests that bring a consumer's configuration, or need the requester's permissions.
+/// The requests that bring a consumer's configuration or a deliver subject, or need the requester's permissions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Endpoint {
     Create,
     Import,
     Restore,
+    Snapshot,
     Problems,
     DeleteMessage,
 }
@@ -39,11 +40,12 @@ enum Endpoint {
 impl Endpoint {
     #[inline(never)]
     fn of(subject: &[u8]) -> Option<Self> {
-        let paths: [(&[u8], Self); 6] = [
+        let paths: [(&[u8], Self); 7] = [
             (b"API.CONSUMER.CREATE.", Self::Create),
             (b"API.CONSUMER.DURABLE.CREATE.", Self::Create),
             (b"API.STREAM.IMPORT.", Self::Import),
             (b"API.STREAM.RESTORE.", Self::Restore),
+            (b"API.STREAM.SNAPSHOT.", Self::Snapshot),
             (b"API.PROBLEMS", Self::Problems),
             (b"API.STREAM.MSG.DELETE.", Self::DeleteMessage),
         ];
@@ -114,6 +116,10 @@ impl Dispatch<'_> {
         // The API reads each body with the same decoder, and refuses one that fails here.
         match Endpoint::of(to) {
             Some(Endpoint::Create) => match decode::decode::<CreateConsumerRequest>(body, Mode::Lenient) {
+                Ok(request) if !self.may_deliver_to(&request.config.deliver_subject, to, exporter) => {
+                    let code = ErrorCode::CONSUMER_INVALID_DELIVER_SUBJECT;
+                    self.refuse_delivery::<ConsumerCreate>(code, &request.config.deliver_subject)
+                }
                 Ok(request) => {
                     match self.check::<ConsumerCreate>(&request.config.dead_letter_subject, exporter) {
                         Verdict::Passed => self.check::<ConsumerCreate>(
@@ -135,10 +141,58 @@ impl Dispatch<'_> {
                 let imported = exporter.map(|exporter| self.imported_scope(exporter));
                 self.add_scopes(&Vec::from_iter(self.publisher_scope(false).into_iter().chain(imported)))
             }
+            Some(Endpoint::Snapshot) => match decode::decode::<Snapshot>(body, Mode::Lenient) {
+                Ok(Snapshot { deliver_subject, .. })
+                    if !self.may_deliver_to(&deliver_subject, to, exporter) =>
+                {
+                    self.refuse_delivery::<StreamSnapshot>(
+                        ErrorCode::SNAPSHOT_DELIVER_SUBJECT_INVALID,
+                        &deliver_subject,
+                    )
+                }
+                _ => Verdict::Passed,
+            },
             Some(Endpoint::Problems) => self.add_scopes(&self.api_scopes(to, "PROBLEMS", exporter)),
             Some(Endpoint::DeleteMessage) => self.guard_letter_removal(to, exporter),
             None => Verdict::Passed,
         }
+    }
+
+    /// Whether the requester may have a stream's messages sent to a subject of the stream's account.
+    fn may_deliver_to(&self, subject: &str, to: &[u8], exporter: Option<&Account>) -> bool {
+        let subject = subject.as_bytes();
+        // The API refuses an invalid subject.
+        if !subject::is_literal(subject) || self.may_create_stream(to, exporter) {
+            return true;
+        }
+        let may_reply_to = |local: &[u8]| {
+            Restricted::of(self.bus, self.origin, |user| user.may_reply_to(local)).unwrap_or(true)
+        };
+        let Some(exporter) = exporter else { return may_reply_to(subject) };
+        (imports_service(self.account, exporter, subject) && self.may_publish(subject))
+            || (is_inbox_of(self.bus, (self.account, exporter), subject)
+                && self.account.imported_as(exporter, subject).iter().all(|local| may_reply_to(local)))
+    }
+
+    /// Whether the requester may create the stream that the request is about. It could then `republish` to any subject.
+    fn may_create_stream(&self, to: &[u8], exporter: Option<&Account>) -> bool {
+        let Some(local) = create_request_for(if exporter.is_some() { self.routed_by } else { to }) else {
+            return false;
+        };
+        let is_imported = |exporter: &Account| {
+            let services = self.account.interest.plan(&local).1.services;
+            create_request_for(to)
+                .is_some_and(|to| services.iter().any(|own| leads_to(own, exporter, (&local, &to))))
+        };
+        Restricted::of(self.bus, self.origin, |user| user.may_publish(&local)).unwrap_or(true)
+            && exporter.is_none_or(is_imported)
+    }
+
+    fn refuse_delivery<T: Body>(&mut self, code: ErrorCode, subject: &str) -> Verdict {
+        let description = format!(
+            "deliver subject {subject:?} is not permitted: use an inbox, or a subject that the requester may publish to"
+        );
+        self.refuse::<T>(ApiError { description, ..code.into() })
     }
 
     /// Checks a `STREAM.MSG.DELETE` request if it is about dead letters, and gives it at least one scope.
@@ -176,7 +230,9 @@ impl Dispatch<'_> {
             return Verdict::Passed;
         } else if !self.may_publish(subject.as_bytes()) {
             "is not permitted: the requester may not publish to it"
-        } else if exporter.is_some_and(|exporter| !self.imports_service(exporter, subject.as_bytes())) {
+        } else if exporter
+            .is_some_and(|exporter| !imports_service(self.account, exporter, subject.as_bytes()))
+        {
             "is not permitted: the requester's account must import it as a service from the stream's account"
         } else {
             return Verdict::Passed;
@@ -266,7 +322,9 @@ impl Dispatch<'_> {
         });
         // A mapping may redirect any of the subjects that a wildcard covers.
         let is_whole = |pattern: &[u8]| !(exporter.has_mappings() && subject::has_wildcard(pattern));
-        imports.retain(|import| is_whole(&import.subject) && leads_to(import, exporter, &import.subject));
+        imports.retain(|import| {
+            is_whole(&import.subject) && leads_to(import, exporter, (&import.subject, &import.subject))
+        });
         let allow = imports.iter().filter_map(|import| str::from_utf8(&import.subject).ok());
         PublishScope { allow: allow.map(str::to_owned).collect(), ..PublishScope::default() }
     }
@@ -283,34 +341,14 @@ impl Dispatch<'_> {
         };
         is_permitted && !is_reserved_subject(subject, self.account.is_system())
     }
-
-    fn imports_service(&self, exporter: &Account, subject: &[u8]) -> bool {
-        let (_, plan) = self.account.interest.plan(subject);
-        plan.services.iter().any(|subscription| leads_to(subscription, exporter, subject))
-    }
 }
 
-/// Whether the subscription is a service import that forwards `subject` unchanged to `exporter`.
-fn leads_to(subscription: &Subscription, exporter: &Account, subject: &[u8]) -> bool {
-    let Sink::Import(import) = &subscription.sink else { return false };
-    let Import::Service(service) = &**import else { return false };
-    service.exporter().is_some_and(|account| std::ptr::eq(&*account, exporter))
-        && service.target(exporter, subject, &mut Random::new(0)).as_deref() == Some(subject)
-}
-
-/// `None` if the rules allow everything.
-fn scope_of(rules: &Rules, with_api: bool) -> Option<PublishScope> {
-    // A dead-letter subject is UTF-8, and never starts with `$JS.`.
-    let texts = |patterns: &PatternList| {
-        let texts = patterns.iter().filter_map(|pattern| str::from_utf8(&pattern.subject).ok());
-        Vec::from_iter(texts.filter(|text| with_api || !text.starts_with("$JS.")).map(str::to_owned))
-    };
-    let (allow, deny) = (rules.allow.as_ref().map(texts), texts(&rules.deny));
-    (allow.is_some() || !deny.is_empty()).then(|| PublishScope {
-        allow: allow.unwrap_or_else(|| vec![">".to_owned()]),
-        deny,
-        ..PublishScope::default()
-    })
+/// The request that creates the stream which `request` is about, under the same API prefix.
+fn create_request_for(request: &[u8]) -> Option<Vec<u8>> {
+    let paths: [&[u8]; 3] = [b"CONSUMER.CREATE.", b"CONSUMER.DURABLE.CREATE.", b"STREAM.SNAPSHOT."];
+    let found = paths.iter().filter_map(|path| Some((memchr::memmem::find(request, path)?, path.len())));
+    let (at, len) = found.min()?;
+    Some([&request[..at], b"STREAM.CREATE.", subject::tokens(&request[at + len..]).next()?].concat())
 }
 
 #[cfg(test)]

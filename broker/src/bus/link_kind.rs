@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::RwLock;
 use routing::interest::{Audience, LeafOrigin, Reach};
 use routing::leaf_permission::LeafPermissions;
-use routing::permission::{ResponseLimit, Responses};
+use routing::permission::{Permissions, ResponseLimit, Responses};
 
 use super::Account;
 use crate::base::clock;
@@ -48,6 +48,7 @@ pub struct Leafnode {
     permissions: RwLock<Option<Arc<LeafPermissions>>>,
     /// Lets most messages pass without the lock of `permissions`.
     restricted: AtomicU8,
+    restrictions: OnceLock<Arc<Permissions>>,
     responses: OnceLock<Box<Responses>>,
     subscriptions_max: AtomicU32,
 }
@@ -65,6 +66,7 @@ impl Leafnode {
             user: OnceLock::new(),
             permissions: RwLock::default(),
             restricted: AtomicU8::new(NO_SUBJECTS),
+            restrictions: OnceLock::new(),
             responses: OnceLock::new(),
             subscriptions_max: AtomicU32::new(u32::MAX),
         }
@@ -121,6 +123,16 @@ impl Leafnode {
     /// The active permissions.
     pub fn permissions(&self) -> Option<Arc<LeafPermissions>> {
         self.permissions.read().clone()
+    }
+
+    /// Records the permissions of a user who may not publish to every subject. A change of them closes the connection.
+    pub fn set_restrictions(&self, permissions: Arc<Permissions>) {
+        self.restrictions.get_or_init(|| permissions);
+    }
+
+    #[inline]
+    pub(super) fn restrictions(&self) -> Option<&Permissions> {
+        self.restrictions.get().map(|permissions| &**permissions)
     }
 
     /// Lets the peer answer the requests that it is sent, whatever its permissions. Only the first call counts.

@@ -21,6 +21,7 @@ mod forward;
 mod frames;
 pub mod gateways;
 mod handler;
+mod inboxes;
 pub mod info;
 pub mod latency;
 mod layout;
@@ -35,6 +36,7 @@ pub mod mqtt_memory;
 mod publisher;
 pub mod rate_limit;
 pub mod request;
+mod rights;
 mod routed_replies;
 mod silence;
 mod sink;
@@ -60,6 +62,7 @@ pub use credentials::Presented;
 pub use domain_aliases::domain_aliases;
 pub use frames::{FRAME_VERSIONS, FrameHandler, Lane, PeerInfo, REPLICATION_SLOT_VERSION};
 pub use handler::{Delivery, Handler, Message, Origin};
+pub use inboxes::StreamSubjects;
 pub use layout::{Layout, Slot};
 pub use link::{Agreement, InterestKey, Link, RemoteInterest};
 pub use link_interest::{CONTROL_LINE_FACTOR, Rejected, Remote};
@@ -68,6 +71,7 @@ pub use links::{ClusterName, Conflict, Links};
 pub use mqtt_client::{MqttClient, MqttEvent, MqttOptions};
 pub use protocol::peer::FRAME_BYTES_MAX;
 pub use publisher::{DeniedSubject, Envelope, HOLD_MAX, HOLD_POLL, Hold, Publisher};
+pub use rights::{Confined, Restricted};
 pub use routing::interest::{Announce, InterestObserver, Side};
 pub use routing::leaf_permission::LeafPermissions;
 pub use silence::watch_routes;
@@ -108,6 +112,8 @@ pub struct Bus {
     pub latency: latency::Tracker,
     /// Address of the WebSocket listener, once it is bound.
     pub websocket_address: OnceLock<SocketAddr>,
+    /// The subjects of streams, once JetStream runs.
+    pub stream_subjects: OnceLock<Box<dyn StreamSubjects>>,
     replies: routed_replies::RoutedReplies,
     silent_routes: silence::SilentRoutes,
     unflushed: Arc<link::Unflushed>,
@@ -149,6 +155,7 @@ impl Bus {
             info: RwLock::new(info),
             client_address: OnceLock::new(),
             websocket_address: OnceLock::new(),
+            stream_subjects: OnceLock::new(),
         }
     }
 

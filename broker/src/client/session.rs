@@ -1,6 +1,7 @@
 //! The session of one client: the operations of the protocol, in the order of checks that clients observe.
 
 mod held;
+mod restricted;
 mod throttled;
 mod traced;
 
@@ -359,6 +360,11 @@ impl Session {
         let subjects = (publish.subject, publish.reply);
         if let Err(denied) = self.guard.check(&binding.account, rights, subjects, clock::now) {
             return self.deny(denied, publish);
+        }
+        if rights.is_some_and(|(permissions, _)| permissions.restricts_publishing())
+            && (publish.reply.is_some() || publish.header_len > 0)
+        {
+            return self.send_restricted(publish);
         }
         self.ok();
         self.deliver(publish);

@@ -130,6 +130,16 @@ impl FrameHandler for Frames {
     }
 }
 
+/// Looks subjects up in the engine's directory.
+#[derive(Debug)]
+pub(super) struct Streams(pub(super) Arc<Engine>);
+
+impl bus::StreamSubjects for Streams {
+    fn is_stored(&self, account: &str, literal: &[u8]) -> bool {
+        self.0.directory().entry(account).is_some_and(|account| account.stores(literal))
+    }
+}
+
 struct EngineHandler {
     id: u64,
     is_in_system_account: bool,

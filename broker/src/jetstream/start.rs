@@ -12,7 +12,7 @@ use store::wal;
 
 use super::backup::Backup;
 use super::capacity::{Capacity, buffered_messages, route_window};
-use super::host::{BrokerHost, Frames};
+use super::host::{BrokerHost, Frames, Streams};
 use super::store_dir::{DIRECTORY, StoreDir, StoreDirError, WAL_DIR, os_disk};
 use super::tunnel::TunnelDriver;
 use super::workers::Workers;
@@ -98,6 +98,7 @@ pub async fn start(bus: &Arc<Bus>, health: Arc<Health>) -> Result<Option<JetStre
     });
     let machines = spawned.collect::<Result<Vec<_>, _>>()?;
     bus.links.set_frame_handler(Arc::new(Frames(Arc::clone(&engine))));
+    bus.stream_subjects.get_or_init(|| Box::new(Streams(Arc::clone(&engine))));
     let recovery = tokio::spawn(log_recovery(Arc::downgrade(&engine), began));
     while !engine.may_serve() {
         tokio::time::sleep(PROGRESS_POLL).await;

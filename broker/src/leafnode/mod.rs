@@ -110,7 +110,7 @@ impl LeafService {
                 "Listening for leafnode connections on {}",
                 address::with_port(configured, local.port())
             );
-            exposure::warnings(&options).for_each(|warning| tracing::warn!("{warning}"));
+            exposure::warning(&options).inspect(|warning| tracing::warn!("{warning}"));
             *self.accept_task.lock() = Some(tokio::spawn(accept::listen(Arc::clone(self), listener)));
             tokio::spawn(info::announce_urls(Arc::clone(self)));
         }

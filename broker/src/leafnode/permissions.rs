@@ -35,7 +35,7 @@ impl End<'_> {
             expand(&connect.deny_pub, Scope::deny_list(&connect.remote_account, self.account.name()));
         // The index is by subject, so the peer could make entries with a queue slow. It filters those itself.
         let plain = deny_pub.iter().map(|text| Pattern::parse(text)).filter(|entry| entry.queue.is_none());
-        let user_deny = publish.deny.clone();
+        let user_deny = Some(publish.deny.clone());
         self.finish(
             Rules { deny: subscribe.deny.with(plain), ..subscribe },
             publish,
@@ -54,7 +54,7 @@ impl End<'_> {
         let (send, receive) = (from_wire(info.export.as_ref()), from_wire(info.import.as_ref()));
         let scope = Scope::deny_list(self.account.name(), hub_account);
         let [exports, imports] = [&remote.deny_exports, &remote.deny_imports].map(|list| expand(list, scope));
-        self.finish(denying(send, &exports), denying(receive, &imports), PatternList::default(), false)
+        self.finish(denying(send, &exports), denying(receive, &imports), None, false)
     }
 
     /// Whether the account has no JetStream here, and is configured to use this domain's.
@@ -65,11 +65,12 @@ impl End<'_> {
             && self.options.accounts.iter().any(|own| own.name == name && own.jetstream.is_none())
     }
 
+    /// `user_deny` is present if the peer has logged in here.
     fn finish(
         self,
         mut send: Rules,
         mut receive: Rules,
-        user_deny: PatternList,
+        user_deny: Option<PatternList>,
         announces_holds: bool,
     ) -> Option<Arc<LeafPermissions>> {
         let (is_system, jetstream) = (self.account.is_system(), &self.options.jetstream);
@@ -93,7 +94,8 @@ impl End<'_> {
                 send,
                 announce: receive.clone(),
                 receive,
-                user_deny,
+                is_accepted: user_deny.is_some(),
+                user_deny: user_deny.unwrap_or_default(),
                 aliases,
                 announces_holds,
             })

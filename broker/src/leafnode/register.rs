@@ -126,6 +126,9 @@ fn build(bus: &Bus, handshake: &Handshake, agreed: Agreed) -> Leaf {
     if let Some(user) = &binding.user {
         leafnode.set_user(user);
     }
+    if let Some(permissions) = binding.permissions.as_ref().filter(|own| own.restricts_publishing()) {
+        leafnode.set_restrictions(Arc::clone(permissions));
+    }
     if let Some(limit) = binding.permissions.as_ref().and_then(|permissions| permissions.responses) {
         leafnode.set_responses(limit);
     }

@@ -9,6 +9,7 @@ use protocol::client::encode;
 use protocol::error::{self, CloseReason, ParseError};
 use protocol::info::Info;
 use protocol::peer::{Message, PeerLimits, PeerOp as Op};
+use routing::leaf_permission::is_unfiltered;
 use routing::permission::Permissions;
 
 use super::remote::Remote;
@@ -63,7 +64,10 @@ impl LeafDriver {
                 let text = checks::loop_error(self.leaf.account.name());
                 return context.violation(&text, &text);
             }
-            Rejected::Denied if self.violates(|user| !may_receive(user, interest.subject)) => {
+            Rejected::Denied
+                if !is_unfiltered(interest.subject)
+                    && self.violates(|user| !may_receive(user, interest.subject)) =>
+            {
                 let text = error::subscription_violation(interest.subject, None);
                 return context.violation(describe_violation("Subscription", interest.subject), &text);
             }
@@ -85,6 +89,10 @@ impl LeafDriver {
         }
         let (problem, text) = (describe_violation("Publish", subject), error::publish_violation(subject));
         if matches!(denied, DeniedSubject::Message(_)) {
+            if is_unfiltered(subject) {
+                tracing::debug!("{} - {problem}", context.label);
+                return Flow::Continue;
+            }
             return context.violation(problem, &text);
         }
         // The leafnode does not filter by a trace's destination, so any of its clients could close the link.

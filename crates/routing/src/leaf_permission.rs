@@ -8,8 +8,12 @@ use crate::permission::{PatternList, Rules};
 
 /// Start of a reply subject that names the requester's cluster and server.
 pub const ROUTED_REPLY_PREFIX: &[u8] = b"_GR_.";
-/// MQTT's internal subjects need no entry in an allow list.
+/// Start of MQTT's internal subjects.
 const MQTT_PREFIX: &[u8] = b"$MQTT.";
+/// The prefixes under which MQTT stores a message of the subject that follows.
+const MQTT_COPIES: [&[u8]; 2] = [b"$MQTT.msgs.", b"$MQTT.rmsgs."];
+/// Responses to imported services, and acknowledgements.
+const ANSWER_PREFIXES: [&[u8]; 2] = [b"_R_.", b"$JS.ACK."];
 
 /// The rules of one connection, as this server sees it. The default allows everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -27,26 +31,37 @@ pub struct LeafPermissions {
     /// Whether the peer is told of the holds on the subjects that it may send. A hub ignores holds, and could close the
     /// connection for one that its rules do not name.
     pub announces_holds: bool,
+    /// Whether the peer has logged in here, so that the rules are those of its user. Otherwise they repeat a hub's
+    /// rules, and the hub decides about the subjects for which [`is_unfiltered`] holds.
+    pub is_accepted: bool,
 }
 
 impl LeafPermissions {
     /// Whether a message may be sent for plain subscribers, or for one queue group.
     #[must_use]
     pub fn may_send(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
-        (self.send.allows(subject, queue) || subject.starts_with(MQTT_PREFIX))
+        (self.send.allows(subject, queue) || self.passes_as_mqtt(&self.send, subject))
             && !self.send.denies(subject, queue)
     }
 
-    /// Whether the peer may publish to a subject. Responses to imported services and acknowledgements always pass.
-    #[must_use]
-    pub fn may_receive(&self, subject: &[u8]) -> bool {
-        subject.starts_with(b"_R_.") || subject.starts_with(b"$JS.ACK.") || self.may_publish(subject)
+    /// The stored copy of an MQTT message needs no entry in an allow list if the message itself may cross.
+    fn passes_as_mqtt(&self, rules: &Rules, subject: &[u8]) -> bool {
+        if !self.is_accepted {
+            return subject.starts_with(MQTT_PREFIX);
+        }
+        copied_subject(subject).is_some_and(|own| rules.allows(own, None) && !rules.denies(own, None))
     }
 
-    /// The same without the exceptions.
+    /// Whether the peer may publish to a subject. A hub's answers always pass.
+    #[must_use]
+    pub fn may_receive(&self, subject: &[u8]) -> bool {
+        (!self.is_accepted && is_answer(subject)) || self.may_publish(subject)
+    }
+
+    /// The same without the exception.
     #[must_use]
     pub fn may_publish(&self, subject: &[u8]) -> bool {
-        (self.receive.allows(subject, None) || subject.starts_with(MQTT_PREFIX))
+        (self.receive.allows(subject, None) || self.passes_as_mqtt(&self.receive, subject))
             && !self.receive.denies(subject, None)
             && (self.user_deny.is_empty() || !self.aliases.is_denied_alias(&self.user_deny, subject))
     }
@@ -66,7 +81,11 @@ impl LeafPermissions {
         let subject = held_subject(subject).filter(|_| self.announces_holds).unwrap_or(subject);
         let overlaps = |allow: &PatternList| allow.any_overlapping(subject, |entry| entry.queue.is_none());
         let is_allowed = self.announce.allows(subject, queue)
-            || subject.starts_with(MQTT_PREFIX)
+            || if self.is_accepted {
+                copied_subject(subject).is_some()
+            } else {
+                subject.starts_with(MQTT_PREFIX)
+            }
             || (subject::has_wildcard(subject) && self.announce.allow.as_ref().is_some_and(overlaps));
         is_internal(subject) || (is_allowed && !self.announce.denies(subject, queue))
     }
@@ -79,6 +98,20 @@ impl LeafPermissions {
             rules.allow.is_none() && rules.deny.iter().all(|entry| entry.subject.starts_with(b"$"))
         })
     }
+}
+
+/// Whether a spoke may use a subject although it obeys the rules that it was told. That is no violation.
+#[must_use]
+pub fn is_unfiltered(subject: &[u8]) -> bool {
+    subject.starts_with(MQTT_PREFIX) || is_answer(subject)
+}
+
+fn is_answer(subject: &[u8]) -> bool {
+    ANSWER_PREFIXES.iter().any(|prefix| subject.starts_with(prefix))
+}
+
+fn copied_subject(subject: &[u8]) -> Option<&[u8]> {
+    MQTT_COPIES.iter().find_map(|prefix| subject.strip_prefix(*prefix))
 }
 
 fn held_subject(interest: &[u8]) -> Option<&[u8]> {
@@ -126,6 +159,28 @@ mod tests {
         assert!(permissions.may_announce(b"_GR_.>", None));
         assert!(permissions.may_receive(b"_R_.a.b") && !permissions.may_publish(b"_R_.a.b"));
         assert!(permissions.may_send(b"$MQTT.msgs.a", None) && !permissions.may_send(b"$MQTT.rmsgs.a", None));
+    }
+
+    #[test]
+    fn a_user_has_no_more_rights_as_a_leafnode() {
+        let permissions = LeafPermissions { is_accepted: true, ..all(Some(&["a.*"]), &["a.secret"]) };
+        for (subject, crosses) in [
+            ("$MQTT.msgs.a.b", true),
+            ("$MQTT.rmsgs.a.b", true),
+            ("$MQTT.msgs.a.secret", false),
+            ("$MQTT.msgs.b", false),
+            ("$MQTT.sess.a.b", false),
+            ("$JS.ACK.S.c.1.1.1.1.0", false),
+            ("_R_.a.b", false),
+        ] {
+            let bytes = subject.as_bytes();
+            assert_eq!(
+                [permissions.may_send(bytes, None), permissions.may_receive(bytes)],
+                [crosses; 2],
+                "{subject}"
+            );
+            assert!(is_unfiltered(bytes));
+        }
     }
 
     #[test]

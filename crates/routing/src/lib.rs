@@ -14,6 +14,7 @@ mod patterns;
 pub mod permission;
 pub mod random;
 pub mod rate_limit;
+pub mod reach;
 pub mod session;
 pub mod trace;
 

@@ -70,6 +70,20 @@ impl Permissions {
             && !self.publish.deny.matches(subject)
     }
 
+    /// May every subject that this pattern matches be published to?
+    #[must_use]
+    pub fn can_publish_all(&self, pattern: &[u8]) -> bool {
+        self.publish.allow.as_ref().is_none_or(|allow| allow.any_covering(pattern, |_| true))
+            && !self.publish.deny.any_overlapping(pattern, |_| true)
+    }
+
+    /// Are there any rules for publishing?
+    #[inline]
+    #[must_use]
+    pub fn restricts_publishing(&self) -> bool {
+        self.publish.allow.is_some() || !self.publish.deny.is_empty()
+    }
+
     /// May this subject, with wildcards, be subscribed to?
     #[must_use]
     pub fn can_subscribe(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {

@@ -86,8 +86,8 @@ enum End {
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Rule {
     Checked,
-    /// The server publishes with its own rights, as nats-server does.
-    ServerRights,
+    /// The sender may create streams, which makes it the account's administrator.
+    Administrator,
 }
 
 const PATHS: [(Path, End, Rule); 19] = [
@@ -103,13 +103,13 @@ const PATHS: [(Path, End, Rule); 19] = [
     (Path::DeadLetter, End::Subscriber("A"), Rule::Checked),
     (Path::Import, End::Stream, Rule::Checked),
     (Path::Restore, End::Stream, Rule::Checked),
-    (Path::Republish, End::Subscriber("A"), Rule::ServerRights),
-    (Path::PushDelivery, End::Subscriber("A"), Rule::ServerRights),
-    (Path::PullReply, End::Subscriber("A"), Rule::ServerRights),
-    (Path::DirectGetReply, End::Subscriber("A"), Rule::ServerRights),
-    (Path::BackupDelivery, End::Subscriber("A"), Rule::ServerRights),
-    (Path::Schedule, End::Stream, Rule::ServerRights),
-    (Path::Source, End::Stream, Rule::ServerRights),
+    (Path::Republish, End::Subscriber("A"), Rule::Administrator),
+    (Path::PushDelivery, End::Subscriber("A"), Rule::Administrator),
+    (Path::PullReply, End::Subscriber("A"), Rule::Checked),
+    (Path::DirectGetReply, End::Subscriber("A"), Rule::Checked),
+    (Path::BackupDelivery, End::Subscriber("A"), Rule::Administrator),
+    (Path::Schedule, End::Stream, Rule::Checked),
+    (Path::Source, End::Stream, Rule::Administrator),
 ];
 
 fn myelin() -> Target {
@@ -366,7 +366,7 @@ async fn every_path_applies_its_rule_for_senders_and_the_permissions_of_receiver
     for row @ (path, _, rule) in PATHS {
         println!("{path:?}");
         let arrived = Box::pin(arrivals(&start().await, row)).await;
-        assert_eq!(arrived.contains("limited"), rule == Rule::ServerRights, "{path:?}");
+        assert_eq!(arrived.contains("limited"), rule == Rule::Administrator, "{path:?}");
     }
 }
 

@@ -22,7 +22,7 @@ use crate::bus::dispatch::Dispatch;
 use crate::bus::latency::{self, Failure, Measurement};
 use crate::bus::message_trace::{self, Trace};
 use crate::bus::routed_replies::INTERNAL;
-use crate::bus::{Account, Link, Message, Origin, Sink, Subscription};
+use crate::bus::{Account, Confined, Link, Message, Origin, Sink, Subscription, rights};
 
 /// An import with the broker's sink type.
 pub type Import = RoutingImport<Sink>;
@@ -137,6 +137,9 @@ impl<'c, 'd> Crossing<'c, 'd> {
         let verdict = needs_guard(&subject, &message)
             .then(|| self.dispatch.guard_dead_letters(&subject, Some(&exporter)));
         let Some(message) = verdict.as_ref().unwrap_or(&Verdict::Passed).admit(message) else { return true };
+        let first = self.via.is_none().then_some(self.dispatch.origin);
+        let confined = rights::confine_request(bus, &message, (&importer, &exporter), first);
+        let Some(message) = confined.admit(message) else { return false };
         if let Some(trace) = &mut self.trace {
             trace.record_service_import(&exporter, routed_by, &subject);
         }
@@ -263,6 +266,8 @@ impl<'c, 'd> Crossing<'c, 'd> {
             return false;
         }
         let Some(requestor) = answer.requestor.upgrade() else { return false };
+        let confined = rights::confine_response(bus, &message);
+        let Some(message) = confined.admit(message) else { return false };
         if let Some(trace) = &mut self.trace {
             trace.record_service_import(&requestor, asked, &answer.reply);
         }
@@ -312,6 +317,12 @@ impl<'c, 'd> Crossing<'c, 'd> {
             payload,
             ..message
         });
+        let Dispatch { account, bus, .. } = *self.dispatch;
+        let (message, confined) = match original.sink {
+            Sink::Handler(_) => rights::confine_stream(bus, message, (&importer, account)),
+            _ => (message, Confined::Unchanged),
+        };
+        let Some(message) = confined.admit(message) else { return false };
         let mut there = within(self.dispatch, &importer, &mapped, message);
         let Some(trace) = self.trace.as_deref_mut() else { return there.local(&original) };
         trace.record_stream_export(&importer, &mapped);
@@ -343,6 +354,9 @@ impl<'c, 'd> Crossing<'c, 'd> {
             payload,
             ..message
         });
+        let Dispatch { account, bus, .. } = *self.dispatch;
+        let (message, confined) = rights::confine_stream(bus, message, (&leaf.account, account));
+        let Some(message) = confined.admit(message) else { return false };
         self.is_trace_only()
             || within(self.dispatch, &leaf.account, &subject, message).forward_untraced(&link, queues)
     }

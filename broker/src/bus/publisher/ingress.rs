@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use protocol::peer::{self, Queues, ack_reply};
+use protocol::peer::{self, Queues, ack_reply, server_reply};
 use routing::account::Mapped;
 use routing::deliver::{self, REPLICATION_PREFIX, Source};
 use routing::leaf_permission::ROUTED_REPLY_PREFIX;
@@ -16,7 +16,7 @@ use crate::bus::api_guard::{Verdict, needs_guard};
 use crate::bus::dispatch::Dispatch;
 use crate::bus::message_trace::{self, Start, Trace};
 use crate::bus::routed_replies::{self, Prefix};
-use crate::bus::{Account, Leafnode, Link, Message, Origin, latency};
+use crate::bus::{Account, Leafnode, Link, Message, Origin, Restricted, latency};
 
 /// A subject that a leafnode may not publish to. Its message was dropped.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -127,6 +127,23 @@ impl Publisher {
         if is_forbidden(account, arrival.routed_by) {
             return Ok(());
         }
+        let Some(permissions) = leaf.restrictions() else {
+            return self.send_permitted((link, leaf), arrival);
+        };
+        let user = Restricted { bus: &self.bus, account, origin: Origin::Leafnode(link), permissions };
+        let arrival = without_forbidden_reply(user, link, arrival);
+        let confined = user.confine(&arrival.message);
+        let Some(message) = confined.admit(arrival.message) else { return Ok(()) };
+        self.send_permitted((link, leaf), Arrival { message, ..arrival })
+    }
+
+    #[inline(always)]
+    fn send_permitted(
+        &mut self,
+        (link, leaf): (&Arc<Link>, &Leafnode),
+        arrival: Arrival<'_>,
+    ) -> Result<(), DeniedSubject> {
+        let account = &leaf.account;
         let Arrival { message, routed_by, subject_prefix, .. } = arrival;
         if !std::ptr::eq(message.subject, routed_by) {
             return self.send_stored_from_leaf((link, leaf), arrival);
@@ -371,6 +388,27 @@ impl Publisher {
         }
         self.deliver(account, (origin, Source::RoutedReply), Arrival { queues: None, ..arrival })
     }
+}
+
+/// A leafnode does not filter by reply subjects, and cannot tell its client of a refusal. So a message whose reply
+/// subject is forbidden continues without one.
+#[inline]
+fn without_forbidden_reply<'a>(user: Restricted<'_>, link: &Link, arrival: Arrival<'a>) -> Arrival<'a> {
+    let Some(reply) = arrival.message.reply else { return arrival };
+    if server_reply::matches(reply) || (!is_forbidden(user.account, reply) && user.may_reply_to(reply)) {
+        return arrival;
+    }
+    // A response to any other subject could not have crossed the link.
+    if user.permissions.can_subscribe(reply, None) {
+        tracing::error!(
+            "{} - lid:{} - Publish with Reply Violation - Subject {:?}: removing the reply subject, because it has \
+             other receivers and the leafnode's user may not publish to it",
+            link.peer,
+            link.id,
+            String::from_utf8_lossy(reply),
+        );
+    }
+    Arrival { message: Message { reply: None, ..arrival.message }, reply_prefix: None, ..arrival }
 }
 
 /// A trace is published here on the peer's behalf, so a route must be allowed to import its destination.

@@ -34,7 +34,7 @@ impl Session {
                 let (payload, header_len) = message_trace::disable(&message);
                 let flow = self.publish_mapped(&Publish { header_len, payload: &payload, ..*publish });
                 if let Some(held) = &mut self.held {
-                    held.payload = Some((payload, header_len));
+                    held.payload.get_or_insert((payload, header_len));
                 }
                 flow
             }

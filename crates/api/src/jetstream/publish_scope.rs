@@ -1,4 +1,5 @@
-//! The subjects that a requester may publish to, as a header of its `STREAM.RESTORE`, `PROBLEMS` or replay request.
+//! The subjects that a requester may publish to, as a header of its `STREAM.RESTORE`, `PROBLEMS` or replay request,
+//! or of a message whose headers reach beyond its subject.
 //!
 //! Only the server where the request enters knows the requester's permissions, and only the server that unpacks the
 //! backup sees its dead-letter subjects. Each client connection, leafnode and service import on the way adds a header,
@@ -7,6 +8,8 @@
 use serde::{Deserialize, Serialize};
 
 const VERSION: &[u8] = b"NATS/1.0\r\n";
+/// The name of the header.
+pub const NAME: &[u8] = b"Myelin-Publish-Scope";
 const HEADER: &[u8] = b"Myelin-Publish-Scope: ";
 
 /// Subject patterns. The default permits nothing.
@@ -30,6 +33,12 @@ impl PublishScope {
     /// Whether a literal subject is within the scope.
     pub fn permits(&self, literal: &str) -> bool {
         self.permits_aliases(&[literal.into()])
+    }
+
+    /// Whether all subjects that a pattern matches are within the scope.
+    pub fn covers(&self, pattern: &[u8]) -> bool {
+        self.allow.iter().any(|own| subject::is_subset(pattern, own.as_bytes()))
+            && !self.deny.iter().any(|own| subject::overlaps(pattern, own.as_bytes()))
     }
 
     /// Whether an API request, such as `STREAM.LIST`, is within the scope.

@@ -211,6 +211,8 @@ pub struct AccountEntry {
     pub(crate) dead_letter_subjects: Arc<DeadLetterSubjects>,
     /// The streams that were created as mirrors, by group.
     mirrors: RwLock<BTreeMap<GroupId, Arc<StreamEntry>>>,
+    /// The index for [`Self::stores`]. It is built when it is first needed after a change.
+    subjects: RwLock<Option<subject::Patterns>>,
     enabled: AtomicBool,
 }
 
@@ -223,7 +225,9 @@ impl AccountEntry {
     pub(crate) fn put_stream(&self, asset: &Arc<Asset>, is_local: bool) -> Arc<StreamEntry> {
         let name = asset.config.name.as_str();
         if let Some(entry) = self.stream(name.as_bytes()).filter(|entry| entry.group == asset.group) {
-            entry.asset.store(Arc::clone(asset));
+            if entry.asset.swap(Arc::clone(asset)).config.subjects != asset.config.subjects {
+                *self.subjects.write() = None;
+            }
             entry.is_local.store(is_local, Release);
             return entry;
         }
@@ -247,12 +251,27 @@ impl AccountEntry {
             self.mirrors.write().insert(asset.group, Arc::clone(&entry));
         }
         self.streams.write().insert(name.into(), Arc::clone(&entry));
+        *self.subjects.write() = None;
         entry
     }
 
     pub(crate) fn remove_stream(&self, entry: &StreamEntry) {
         self.streams.write().remove(&entry.name);
         self.mirrors.write().remove(&entry.group);
+        *self.subjects.write() = None;
+    }
+
+    /// Whether a stream listens on a literal subject. A pattern of only wildcards does not count.
+    pub fn stores(&self, literal: &[u8]) -> bool {
+        if let Some(subjects) = &*self.subjects.read() {
+            return subjects.matches(literal);
+        }
+        let index = || {
+            let configs = Vec::from_iter(self.streams.read().values().map(|stream| stream.config()));
+            let subjects = configs.iter().flat_map(|config| &config.subjects);
+            subjects.filter(|own| !subject::tokens(own.as_bytes()).all(subject::has_wildcard)).collect()
+        };
+        self.subjects.write().get_or_insert_with(index).matches(literal)
     }
 
     /// The mirrors of the stream `origin`, oldest first.

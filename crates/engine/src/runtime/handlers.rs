@@ -151,6 +151,13 @@ impl Handler for PublishHandler {
     }
 
     fn deliver(&self, message: &Message<'_>, _client: Option<u64>) -> bool {
+        // Permissions were checked for the subject that a consumer delivers to. The delivery must not replace a
+        // message on another of the stream's subjects.
+        let is_own = |pattern: &String| subject::matches(message.subject, pattern.as_bytes());
+        let is_redirected = !std::ptr::eq(message.to, message.subject)
+            && message.to != message.subject
+            && self.stream.config().subjects.iter().any(is_own);
+        let message = &if is_redirected { message.as_routed() } else { *message };
         if !enqueue(&self.shards, self.group, message, ClientInput::Publish)
             && let Some(reply) = message.reply
         {

@@ -43,6 +43,7 @@ pub struct Request<'a, S> {
 pub struct ServiceImport<S> {
     importer: Weak<Account<S>>,
     exporter: Weak<Account<S>>,
+    subject: Box<[u8]>,
     local: Box<[u8]>,
     target: Renaming,
     /// Identity of the export.
@@ -78,6 +79,7 @@ impl<S: Clone + PartialEq> ServiceImport<S> {
         Ok(Self {
             importer: Arc::downgrade(request.importer),
             exporter: Arc::downgrade(request.exporter),
+            subject: subject.into(),
             local,
             target,
             export: request.export,
@@ -100,6 +102,16 @@ impl<S: Clone + PartialEq> ServiceImport<S> {
     /// Subjects that lead to it in the importing account.
     pub fn local(&self) -> &[u8] {
         &self.local
+    }
+
+    /// The subjects that it leads to in the exporting account, before mappings.
+    pub fn subject(&self) -> &[u8] {
+        &self.subject
+    }
+
+    /// Whether subjects are the same in both accounts.
+    pub fn keeps_subjects(&self) -> bool {
+        matches!(self.target, Renaming::Same)
     }
 
     /// The account that asks, unless it is gone.

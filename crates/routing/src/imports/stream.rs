@@ -210,6 +210,28 @@ impl<S: Clone + PartialEq> Streams<S> {
     }
 }
 
+impl<S: Clone + PartialEq> Account<S> {
+    /// The subjects that this account imports as streams from `exporter`, under the same name.
+    pub fn streams_from(&self, exporter: &Self) -> Vec<Box<[u8]>> {
+        self.map_streams_from(exporter, |import| {
+            matches!(import.here, Renaming::Same).then(|| import.subject.clone())
+        })
+    }
+
+    /// The subjects under which stream imports bring a literal subject of `exporter` into this account.
+    pub fn imported_as(&self, exporter: &Self, literal: &[u8]) -> Vec<Vec<u8>> {
+        self.map_streams_from(exporter, |import| {
+            subject::matches(literal, &import.subject).then(|| import.here.apply(literal))?
+        })
+    }
+
+    fn map_streams_from<T>(&self, exporter: &Self, map: impl Fn(&StreamImport<S>) -> Option<T>) -> Vec<T> {
+        let inner = self.interest.streams.inner.lock();
+        let imports = inner.imports.iter().filter(|import| std::ptr::eq(import.exporter.as_ptr(), exporter));
+        imports.filter_map(|import| map(import)).collect()
+    }
+}
+
 impl<S: Clone + PartialEq> Inner<S> {
     fn follow(&mut self, original: &Arc<Subscription<S>>) {
         // New imports may have found it already.

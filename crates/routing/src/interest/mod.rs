@@ -577,8 +577,11 @@ impl<S: Clone + PartialEq> Interest<S> {
     /// Whether a subscription on exactly this subject, local or of a peer, satisfies `accept`. Wildcard
     /// subscriptions do not count.
     pub fn has_exact(&self, literal: &[u8], accept: impl Fn(&Subscription<S>) -> bool) -> bool {
-        let accept =
-            |subscription: &Subscription<S>| *subscription.subject == *literal && accept(subscription);
+        self.has_match(literal, |subscription| *subscription.subject == *literal && accept(subscription))
+    }
+
+    /// Whether a subscription that matches this subject, local or of a peer, satisfies `accept`.
+    pub fn has_match(&self, literal: &[u8], accept: impl Fn(&Subscription<S>) -> bool) -> bool {
         let mut search = Search { accept, is_found: false };
         self.read_for(literal).subscriptions.matching(literal, &mut search);
         search.is_found

@@ -33,7 +33,8 @@ async fn a_wildcard_subscriber_is_not_shown_a_denied_subject() {
 async fn a_delivery_to_an_api_subject_is_no_request() {
     let config = "jetstream { store_dir: '%DIR%/js', domain: hub }
         authorization { users: [{user: root, password: p}
-        {user: u, password: p, permissions: {publish: ['mine', '$JS.API.CONSUMER.*.*.MINE.c']}}] }";
+        {user: u, password: p, permissions: {publish: ['mine', '$JS.API.CONSUMER.*.*.MINE.c',
+            '$KV.b.key', '$JS.API.STREAM.DELETE.KV_b']}}] }";
     let server = Server::start(&super::myelin(), config).await;
     let mut root = JetStream::user(&server, "root", "p").await;
     root.stream(json!({"name": "MINE", "subjects": ["mine"]})).await;

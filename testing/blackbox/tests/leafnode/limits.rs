@@ -88,9 +88,7 @@ async fn users_that_could_escape_their_limits_as_leafnodes_are_reported() {
         );
         let hub = hub(&myelin(), &top, login, "").await;
         Client::user(&hub, "a", "a").await;
-        for warning in ["User \"a\" has permissions and may log in as a leafnode", "set max_leafnodes"] {
-            assert_eq!(hub.log().contains(warning), is_reported, "{}", hub.log());
-        }
+        assert_eq!(hub.log().contains("set max_leafnodes"), is_reported, "{}", hub.log());
     }
 }
 

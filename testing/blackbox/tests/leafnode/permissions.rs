@@ -79,6 +79,34 @@ async fn a_leafnode_that_ignores_its_permissions_is_closed() {
     observer.expect_silence().await;
 }
 
+/// A spoke does not filter these subjects, so the link stays open.
+#[tokio::test]
+async fn permissions_cover_acks_responses_and_the_subjects_of_mqtt() {
+    let hub = hub(&testkit::Target::myelin(), USERS, "", "").await;
+    let mut client = Client::user(&hub, "a", "a").await;
+    client.subscribe(">", "1").await;
+    let mut leaf = raw_leaf(&hub, json!({"user": "leaf", "pass": "p"})).await;
+    let subjects = |way: &str| {
+        let copies = ["msgs.other", "sess.a", "msgs.%.secret", "msgs.%.a", "rmsgs.%.a"];
+        let copies = copies.map(|rest| format!("$MQTT.{}", rest.replace('%', way)));
+        [&["$JS.ACK.S.c.1.1.1.1.0".to_owned(), "_R_.a.b".to_owned()][..], &copies].concat()
+    };
+    leaf.send("LS+ $MQTT.sess.a\r\nLS+ >\r\n").await;
+    for subject in subjects("up") {
+        leaf.send(format!("LMSG {subject} 0\r\n\r\n")).await;
+    }
+    leaf.drain().await;
+    let arrived = Vec::from_iter(client.drain().await.iter().map(|frame| frame.message().subject));
+    assert_eq!(arrived, subjects("up")[5..]);
+    for subject in subjects("down") {
+        client.publish(&subject, "").await;
+    }
+    client.flush().await;
+    let lines =
+        Vec::from_iter(leaf.drain().await.iter().map(Frame::line).filter(|line| line.starts_with("LMSG")));
+    assert_eq!(lines, ["LMSG $MQTT.msgs.down.a 0", "LMSG $MQTT.rmsgs.down.a 0"]);
+}
+
 #[tokio::test]
 async fn a_forbidden_trace_destination_drops_the_message_and_keeps_the_link() {
     let hub = hub(&target(), USERS, "", "").await;

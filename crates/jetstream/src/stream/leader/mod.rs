@@ -17,6 +17,7 @@ mod pending;
 mod proposer;
 mod pub_ack;
 mod publish;
+mod reach;
 mod read_queue;
 mod replay;
 mod request_info;

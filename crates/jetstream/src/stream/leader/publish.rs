@@ -11,7 +11,7 @@ use super::message::{Publish, PublishRequest};
 use super::proposer::ack_subject;
 use super::pub_ack::{Ack, DetailedAck};
 use super::validate::{self, Rejection, View};
-use super::{Leader, request_info};
+use super::{Leader, reach, request_info};
 use crate::headers::Known;
 use crate::request::{Request, Token};
 use crate::stream::context::Context;
@@ -53,7 +53,11 @@ impl Leader {
 
     /// Proposes or refuses a publish. Returns it unchanged if it must wait.
     #[inline]
-    fn try_publish(&mut self, ctx: &mut Context<'_>, publish: Publish) -> Option<Publish> {
+    fn try_publish(&mut self, ctx: &mut Context<'_>, mut publish: Publish) -> Option<Publish> {
+        if let Err(error) = reach::confine(ctx.state.config(), &mut publish) {
+            self.proposer.refuse(ctx, publish.reply, &error);
+            return None;
+        }
         let (publish, fast_reply, original) = match request_info::strip(&publish) {
             Some((stripped, fast_reply)) => (stripped, fast_reply, Some(publish)),
             None => (publish, None, None),
@@ -114,7 +118,8 @@ impl Leader {
 
 /// Validates a publish without proposing it. See [`Stream::preview`](crate::Stream::preview).
 pub(super) fn preview(view: &View<'_>, publish: &Publish) -> Result<(Bytes, bool), ApiError> {
-    let (publish, fast_reply) = request_info::strip(publish).unwrap_or_else(|| (publish.clone(), None));
+    let (mut publish, fast_reply) = request_info::strip(publish).unwrap_or_else(|| (publish.clone(), None));
+    reach::confine(view.config(), &mut publish)?;
     validate::check_writable(view, &publish)?;
     let (transformed, known) =
         (view.state.rules.transformed(&publish.subject), Known::parse(&publish.headers));

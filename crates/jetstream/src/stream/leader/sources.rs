@@ -298,7 +298,7 @@ impl Sources {
         let message = Publish {
             subject: ctx.state.rules.transformed(&fetched.subject).unwrap_or_else(|| fetched.subject.clone()),
             reply: None,
-            headers: fetched.headers.clone(),
+            headers: super::reach::sourced_headers(ctx.state.config(), &fetched.headers),
             payload: fetched.payload.clone(),
         };
         let (view, known) = (proposer.view(ctx), Known::parse(&fetched.headers));
