@@ -65,8 +65,9 @@ defaults:
   natsImage: myelin/broker:0.1.0
   # Account, as namespace/name, for resources without connection settings. It must allow their namespace.
   account: ""
-  # Deletion policy for streams, consumers and buckets that do not set one: Delete or Retain.
-  deletionPolicy: Delete
+  # Deletion policy for streams, consumers and buckets that do not set one: Retain keeps the data of a
+  # deleted resource. Delete deletes it at once, as NACK does.
+  deletionPolicy: Retain
   # How often streams and consumers are checked for drift.
   syncInterval: 60s
 
@@ -81,10 +82,6 @@ clusterId: ""
 # How long deleting a resource waits for unreachable servers before leaving the stream behind. 0s waits
 # forever.
 finalizerTimeout: 0s
-
-# How long a deleted resource that a tool such as Argo CD, Flux or Helm manages keeps its data, in case it was
-# renamed. 0s deletes the data at once.
-renameWindow: 60s
 
 # DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local

@@ -5,14 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use budget::Backoff;
-use kube::Client;
+use k8s_openapi::api::core::v1::Namespace;
 use kube::runtime::events::{Recorder, Reporter};
+use kube::{Api, Client};
 use parking_lot::Mutex;
+use tokio::sync::OnceCell;
 
 use crate::config_history::ConfigHistory;
 use crate::credentials::Hasher;
 use crate::kubernetes::writer::{Failpoint, Writer};
 use crate::metrics::Metrics;
+use crate::owners::Owners;
 use crate::settings::Settings;
 use crate::sources::read::{Reader, Sessions};
 
@@ -35,8 +38,11 @@ pub struct Context {
     pub hasher: Arc<Hasher>,
     /// By uid, the history of each NatsCluster whose servers lack its newest configuration.
     pub config_histories: Mutex<HashMap<String, ConfigHistory>>,
+    /// The resources that own streams and consumers.
+    pub owners: Owners,
     /// The connections of autoscaler sources.
     sessions: Sessions,
+    cluster_id: OnceCell<String>,
     failures: Mutex<HashMap<String, u32>>,
 }
 
@@ -59,7 +65,9 @@ impl Context {
             metrics,
             hasher: Arc::default(),
             config_histories: Mutex::default(),
+            owners: Owners::default(),
             sessions: Sessions::default(),
+            cluster_id: OnceCell::new(),
             failures: Mutex::default(),
         }
     }
@@ -73,6 +81,28 @@ impl Context {
             metrics: &self.metrics,
             sessions: &self.sessions,
         }
+    }
+
+    /// The Kubernetes cluster's id: the uid of a permanent namespace, or of the operator's own if that one cannot be
+    /// read.
+    ///
+    /// # Errors
+    /// When the API server does not answer.
+    pub async fn cluster_id(&self) -> kube::Result<&str> {
+        if let Some(id) = &self.settings.cluster_id {
+            return Ok(id);
+        }
+        let id = self.cluster_id.get_or_try_init(async || {
+            let namespaces: Api<Namespace> = Api::all(self.client.clone());
+            let found = match namespaces.get("kube-system").await {
+                Err(kube::Error::Api(status)) if status.code == 403 => {
+                    namespaces.get(&self.settings.pod_namespace).await
+                }
+                other => other,
+            };
+            found.map(|namespace| namespace.metadata.uid.unwrap_or_default())
+        });
+        Ok(id.await?)
     }
 
     /// The delay before retrying `object`: exponential, with jitter.

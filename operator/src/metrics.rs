@@ -1,7 +1,9 @@
 //! The operator's Prometheus metrics.
 
+use std::collections::HashMap;
 use std::time::Instant;
 
+use crd::jetstream::status::Retained;
 use k8s_openapi::jiff::Timestamp;
 use prometheus::core::Collector;
 use prometheus::{
@@ -25,6 +27,8 @@ pub struct Metrics {
     pub last_success: GaugeVec,
     /// 1 for a cluster that is ready.
     pub ready: IntGaugeVec,
+    /// The messages of each stream or consumer whose resource was deleted.
+    retained: IntGaugeVec,
     /// Seconds that a request to a server took.
     pub request_seconds: HistogramVec,
     /// Requests to servers that failed.
@@ -124,6 +128,10 @@ impl Metrics {
                 Opts::new("object_ready", "1 if the resource is Ready"),
                 &["kind", "namespace", "name"],
             )?,
+            retained: IntGaugeVec::new(
+                Opts::new("retained_messages", "Messages of a stream or consumer whose resource was deleted"),
+                &["kind", "namespace", "name", "account", "stream", "consumer"],
+            )?,
             request_seconds: HistogramVec::new(
                 HistogramOpts::new("nats_request_duration_seconds", "Duration of NATS requests"),
                 &["op"],
@@ -167,6 +175,7 @@ impl Metrics {
             Box::new(self.reconcile_seconds.clone()),
             Box::new(self.last_success.clone()),
             Box::new(self.ready.clone()),
+            Box::new(self.retained.clone()),
             Box::new(self.request_seconds.clone()),
             Box::new(self.request_errors.clone()),
             Box::new(self.drift.clone()),
@@ -199,6 +208,21 @@ impl Metrics {
         }
     }
 
+    /// Replaces the series of the retained data that one resource reports.
+    pub fn set_retained(&self, [kind, namespace, name]: [&str; 3], all: &[Retained]) {
+        let owner = [("kind", kind), ("namespace", namespace), ("name", name)];
+        for series in self.retained.collect().iter().flat_map(|family| family.get_metric()) {
+            let labels: HashMap<_, _> = series.get_label().iter().map(|it| (it.name(), it.value())).collect();
+            if owner.iter().all(|(label, value)| labels.get(label) == Some(value)) {
+                let _ = self.retained.remove(&labels);
+            }
+        }
+        for it in all {
+            let labels = [kind, namespace, name, &it.account, &it.stream, &it.consumer];
+            self.retained.with_label_values(&labels).set(it.messages);
+        }
+    }
+
     /// Everything as Prometheus text.
     ///
     /// # Errors
@@ -212,6 +236,7 @@ impl Metrics {
     /// Removes the series of a deleted cluster. Missing series are ignored.
     pub fn forget(&self, namespace: &str, name: &str) {
         let _ = self.ready.remove_label_values(&["NatsCluster", namespace, name]);
+        self.set_retained(["NatsCluster", namespace, name], &[]);
         let _ = self.rollout_seconds.remove_label_values(&[namespace, name]);
         for listener in crate::objects::files::LISTENERS {
             let _ = self.certificate_lifetime.remove_label_values(&[namespace, name, listener]);

@@ -94,8 +94,8 @@ pub struct Settings {
     /// Comma-separated directories. A resource may name files in the subdirectory named after its namespace.
     #[arg(long, value_name = "PATHS", value_delimiter = ',', action = ArgAction::Set, value_parser = path)]
     pub credential_roots: Vec<PathBuf>,
-    /// Deletion policy for resources that do not set one: Delete or Retain.
-    #[arg(long, value_name = "POLICY", default_value = "Delete", value_parser = deletion_policy)]
+    /// Deletion policy for resources that do not set one: Retain or Delete.
+    #[arg(long, value_name = "POLICY", default_value = "Retain", value_parser = deletion_policy)]
     pub default_deletion_policy: DeletionPolicy,
     /// How often streams and consumers are checked for drift. At least 1s.
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = interval)]
@@ -107,17 +107,14 @@ pub struct Settings {
     /// How long a deletion waits for unreachable servers. 0s waits forever.
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = duration)]
     pub finalizer_timeout: Duration,
-    /// How long a deleted resource that a tool such as Argo CD, Flux or Helm manages keeps its data for a successor.
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = duration)]
-    pub rename_window: Duration,
     /// Id of this Kubernetes cluster in owner metadata. Defaults to the UID of the kube-system namespace.
     #[arg(long, value_name = "ID", value_parser = cluster_id)]
     pub cluster_id: Option<String>,
     /// How long a state that normal operations pass through has to last for a warning.
     #[arg(skip = Duration::from_mins(2))]
     pub warning_delay: Duration,
-    /// How long a problem that another resource can clear has to last for `Stalled`, beyond any rename windows.
-    #[arg(skip = Duration::from_secs(10))]
+    /// How long a problem that another resource can clear has to last for `Stalled`.
+    #[arg(skip = Duration::from_mins(2))]
     pub stall_delay: Duration,
     /// The name of this pod, for the Lease and for events.
     #[arg(skip)]
@@ -245,14 +242,14 @@ mod tests {
     fn streams_are_looked_after_as_the_installer_says() {
         let Ok(Command::Run(settings)) = read(
             "--jetstream-kinds=false --owner-mark=false --default-account=nats/main --credential-roots=/a,/b \
-             --default-deletion-policy=Retain --sync-interval=5s --finalizer-timeout=30m --cluster-id=prod-1",
+             --default-deletion-policy=Delete --sync-interval=5s --finalizer-timeout=30m --cluster-id=prod-1",
         ) else {
             panic!("a run was asked for");
         };
         assert!(!settings.jetstream_kinds && !settings.owner_mark);
         assert_eq!(settings.default_account, Some(("nats".to_owned(), "main".to_owned())));
         assert_eq!(settings.credential_roots.len(), 2);
-        assert_eq!(settings.default_deletion_policy, DeletionPolicy::Retain);
+        assert_eq!(settings.default_deletion_policy, DeletionPolicy::Delete);
         assert_eq!(settings.sync_interval, Duration::from_secs(5));
         assert_eq!(settings.finalizer_timeout, Duration::from_secs(1800));
         assert_eq!(settings.cluster_id.as_deref(), Some("prod-1"));
@@ -261,7 +258,6 @@ mod tests {
             "--default-deletion-policy=Keep",
             "--sync-interval=1ms",
             "--finalizer-timeout=soon",
-            "--rename-window=long",
             "--cluster-id=a/b",
         ] {
             assert_eq!(read(wrong).unwrap_err().kind(), clap::error::ErrorKind::ValueValidation, "{wrong}");

@@ -16,3 +16,12 @@ pub fn whole_seconds(time: api::Time) -> Option<Time> {
     let seconds = i64::try_from(time.unix_nanos().div_euclid(SECOND)).ok()?;
     Timestamp::from_second(seconds).ok().map(Time)
 }
+
+/// The first subjects of a stream, separated by commas.
+#[must_use]
+pub fn subjects_column(subjects: &[String]) -> String {
+    const SHOWN_MAX: usize = 5;
+    let shown = subjects.iter().take(SHOWN_MAX).map(|subject| format!("{subject:.100}"));
+    let rest = (subjects.len() > SHOWN_MAX).then(|| format!("+{}", subjects.len() - SHOWN_MAX));
+    Vec::from_iter(shown.chain(rest)).join(",")
+}

@@ -13,8 +13,7 @@ use crate::settings::Settings;
 
 /// Objects named in a message.
 const NAMED_MAX: usize = 10;
-/// How long to wait for objects that are being deleted. It covers the default rename window, and ends before the
-/// deadline of the chart's Job.
+/// How long to wait for objects that are being deleted. It ends before the deadline of the chart's Job.
 const PATIENCE: Duration = Duration::from_secs(90);
 /// The pause between checks meanwhile.
 const PAUSE: Duration = Duration::from_secs(2);

@@ -23,10 +23,10 @@
     (list "!variables.spec.discardPerSubject || (variables.spec.discard == 'new' && variables.spec.maxMsgsPerSubject > 0)"
           "discardPerSubject needs discard: new, and maxMsgsPerSubject above 0")
     (list "!variables.spec.denyPurge || !variables.spec.allowRollup" "allowRollup removes messages, which denyPurge forbids: remove one of them")
-    (list "!variables.spec.allowMsgCounter || (variables.spec.retention == 'limits' && variables.spec.discard == 'old' && !variables.spec.allowMsgTtl && !variables.spec.allowMsgSchedules)"
+    (list "!variables.spec.allowMsgCounter || ((!has(variables.spec.retention) || variables.spec.retention == 'limits') && variables.spec.discard == 'old' && !variables.spec.allowMsgTtl && !variables.spec.allowMsgSchedules)"
           "allowMsgCounter needs retention: limits and discard: old, and excludes allowMsgTtl and allowMsgSchedules")
     (list "!variables.spec.allowMsgSchedules || variables.spec.discard == 'old'" "allowMsgSchedules needs discard: old")
-    (list "variables.spec.persistMode != 'async' || (variables.spec.storage == 'file' && variables.spec.replicas == 1 && !variables.spec.allowAtomicPublish)"
+    (list "variables.spec.persistMode != 'async' || ((!has(variables.spec.storage) || variables.spec.storage == 'file') && (!has(variables.spec.replicas) || variables.spec.replicas == 1) && !variables.spec.allowAtomicPublish)"
           "persistMode: async needs storage: file and one replica, and excludes allowAtomicPublish")
   ))
   "consumers" (concat $connection $reserved (list

@@ -45,9 +45,6 @@ spec:
             - --default-deletion-policy={{ .Values.defaults.deletionPolicy }}
             - --sync-interval={{ .Values.defaults.syncInterval }}
             - --finalizer-timeout={{ .Values.finalizerTimeout }}
-            {{- with .Values.renameWindow }}
-            - --rename-window={{ . }}
-            {{- end }}
             {{- if .Values.externalMetrics.enabled }}
             - --external-metrics-addr=0.0.0.0:{{ .Values.externalMetrics.port }}
             - --external-metrics-service={{ include "operator.externalMetricsName" . }}

@@ -85,10 +85,8 @@ pub mod annotation {
     pub const FORCE_ROLLOUT: &str = "myelin.dev/force-rollout";
     /// `"true"`: say in the status what would be written, and write nothing.
     pub const DRY_RUN: &str = "myelin.dev/dry-run";
-    /// Name of the object: deletes its stream or consumer at once, even a protected one.
+    /// Name of the object: lets `deletionPolicy: Delete` delete a protected stream or consumer.
     pub const DELETION_OVERRIDE: &str = "myelin.dev/deletion-override";
-    /// On the copy that stands for a deleted JetStream resource: that resource's name and uid.
-    pub const TOMBSTONE_OF: &str = "myelin.dev/tombstone-of";
     /// The value shown in a `QuorumLost` condition: continue with the surviving servers.
     pub const UNSAFE_META_RESCUE: &str = "myelin.dev/unsafe-meta-rescue";
     /// The pinned cluster id: start an empty JetStream cluster if no server has any data.

@@ -33,12 +33,6 @@ pub const WATCHED: &[Access] = &[
         resources: &["accounts", "consumers", "keyvalues", "objectstores", "streams"],
         verbs: &["get", "list", "patch", "watch"],
     },
-    // Tombstones.
-    Access {
-        group: crate::jetstream::GROUP,
-        resources: &["consumers", "keyvalues", "objectstores", "streams"],
-        verbs: &["create", "delete"],
-    },
     Access {
         group: crate::jetstream::GROUP,
         resources: &[

@@ -40,7 +40,8 @@ const KINDS: [Kind; 5] = [
             ("State", ".status.conditions[?(@.type == 'Ready')].reason"),
             ("Stream", ".spec.streamName"),
             ("Consumer", ".spec.durableName"),
-            ("Ack Policy", ".spec.ackPolicy"),
+            // NACK shows `.spec.ackPolicy`, which has no default here.
+            ("Ack Policy", ".status.config.ackPolicy"),
         ],
     ),
     (
@@ -62,6 +63,10 @@ const KINDS: [Kind; 5] = [
     ),
     ("accounts", "Account", "account", &[], &[]),
 ];
+
+/// A default would hide from the operator that a manifest omits these fields.
+const WITHOUT_DEFAULT: [&str; 5] =
+    ["spec.storage", "spec.replicas", "spec.retention", "spec.history", "spec.ackPolicy"];
 
 fn definitions() -> BTreeMap<String, Value> {
     crd::jetstream::definitions()
@@ -116,6 +121,8 @@ fn every_field_is_there_with_its_type_default_and_values() {
         // A spec without anything is an empty one here.
         if path == "status" {
             expect("no initial status", ours["default"] == json!({ "observedGeneration": -1 }));
+        } else if WITHOUT_DEFAULT.contains(&path) {
+            expect("a default", ours.get("default").is_none());
         } else if path != "spec" {
             let default = (default != "-").then(|| serde_json::from_str::<Value>(default).unwrap());
             expect("another default", ours.get("default") == default.as_ref());

@@ -31,5 +31,3 @@ spec:
   account: main
   name: orders
   subjects: ["orders.>"]
-  storage: file
-  replicas: 3

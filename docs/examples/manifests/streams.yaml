@@ -1,5 +1,5 @@
 # A work queue with its consumer, an event stream, a key-value bucket and an object store. Each has three
-# replicas on the cluster in nats-cluster.yaml.
+# replicas in files on the cluster in nats-cluster.yaml, and stays there if its resource is deleted.
 apiVersion: jetstream.nats.io/v1beta2
 kind: Stream
 metadata:
@@ -11,12 +11,8 @@ spec:
   name: orders
   subjects: ["orders.>"]
   retention: workqueue
-  storage: file
-  replicas: 3
   maxAge: 7d
   maxBytes: 1Gi
-  # Deleting this resource waits until the stream is empty.
-  deletionProtection: NonEmpty
 ---
 apiVersion: jetstream.nats.io/v1beta2
 kind: Consumer
@@ -27,7 +23,6 @@ spec:
     name: demo
   streamName: orders
   durableName: worker
-  ackPolicy: explicit
   ackWait: 30s
   maxDeliver: 5
 ---
@@ -40,10 +35,6 @@ spec:
     name: demo
   name: events
   subjects: ["events.>"]
-  # Deleting this resource keeps the messages, and applying it again adopts them.
-  deletionPolicy: Retain
-  storage: file
-  replicas: 3
   maxAge: 1d
   maxBytes: 1Gi
 ---
@@ -56,8 +47,6 @@ spec:
     name: demo
   bucket: settings
   history: 5
-  storage: file
-  replicas: 3
 ---
 apiVersion: jetstream.nats.io/v1beta2
 kind: ObjectStore
@@ -67,6 +56,4 @@ spec:
   clusterRef:
     name: demo
   bucket: reports
-  storage: file
-  replicas: 3
   maxBytes: 1Gi

@@ -9,7 +9,7 @@ use api::jetstream::account::AccountStats;
 use api::jetstream::client::{self, Pager, Request};
 use api::jetstream::consumer::{ConsumerAction, ConsumerInfo};
 use api::jetstream::response;
-use api::jetstream::stream::StreamInfo;
+use api::jetstream::stream::{StreamConfig, StreamInfo};
 use crd::conditions::Reason;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -184,6 +184,21 @@ impl Js<'_> {
         self.call("stream_put", client::create_stream(token(name), config)).await
     }
 
+    /// Creates a stream with as many replicas as the servers can ever place, from `most` down to those of `config`.
+    ///
+    /// # Errors
+    /// If the request fails.
+    pub async fn create_replicated(&self, config: &StreamConfig, most: i64) -> Result<StreamInfo, Problem> {
+        for num_replicas in (config.num_replicas + 1..=most).rev() {
+            let larger = StreamConfig { num_replicas, ..config.clone() };
+            match self.send("stream_put", &client::create_stream(token(&config.name), &larger)).await? {
+                Err(error) if lacks_servers(&error) => {}
+                answer => return answer.map_err(refusal),
+            }
+        }
+        self.create_stream(&config.name, config).await
+    }
+
     /// Replaces a stream's configuration.
     ///
     /// # Errors
@@ -283,4 +298,27 @@ fn refusal(error: ApiError) -> Problem {
         return Problem::transient(Reason::ConsumerNotFound, "the server has no such consumer");
     }
     error.into()
+}
+
+/// Whether the number of replicas is refused by design. A server that is offline or full must not cost a replica.
+fn lacks_servers(error: &ApiError) -> bool {
+    let is_temporary =
+        ["offline", "insufficient", "miscellaneous"].iter().any(|it| error.description.contains(it));
+    ErrorCode::STREAM_REPLICAS_NOT_SUPPORTED.is(error)
+        || ErrorCode::NO_LIMITS.is(error)
+        || ErrorCode::CLUSTER_NO_PEERS.is(error) && !is_temporary
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lasting_lack_of_servers_costs_a_replica() {
+        let lacks =
+            |cause| lacks_servers(&ErrorCode::CLUSTER_NO_PEERS.because(format!("no suitable peers{cause}")));
+        assert!(lacks("") && lacks(", tags not matched ['a']") && lacks(", server tag not unique"));
+        assert!(!lacks(", peer offline, tags not matched ['a']") && !lacks(", insufficient storage"));
+        assert!(!lacks_servers(&ErrorCode::STORAGE_RESOURCES_EXCEEDED.into()));
+    }
 }

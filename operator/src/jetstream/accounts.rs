@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use api::jetstream::account::AccountStats;
 use crd::annotation;
 use crd::conditions::{self, ConditionType, Finding, Reason, Status as ConditionStatus};
-use crd::jetstream::status::{AccountStatus, AccountUsage, LIST_MAX, Server};
+use crd::jetstream::status::{AccountStatus, AccountUsage, LIST_MAX, RETAINED_MAX, Retained, Server};
 use crd::jetstream::{Account, FIELD_MANAGER, finalizer};
 use k8s_openapi::jiff::Timestamp;
 use kube::runtime::controller::Action;
@@ -20,6 +20,7 @@ use crate::connection::problem::Problem;
 use crate::connection::resolver::Resolver;
 use crate::error::Error;
 use crate::kubernetes::renames;
+use crate::retained;
 use crate::status_value::count;
 
 /// Name of the kind.
@@ -58,6 +59,8 @@ fn key_of(account: &Account) -> ObjectKey {
 struct Login {
     server: Server,
     stats: AccountStats,
+    /// `None` if the streams were not listed this time.
+    retained: Option<Vec<Retained>>,
 }
 
 async fn run(account: &Account, state: &State) -> Result<Action, Error> {
@@ -78,12 +81,13 @@ async fn run(account: &Account, state: &State) -> Result<Action, Error> {
         state.context.writer.set_finalizer_of(account, finalizer::ACCOUNT, FIELD_MANAGER, true).await?;
     }
     let started = Timestamp::now();
-    let result = Box::pin(log_in(account, &key, state)).await;
-    if let Err(Problem::Operator(error @ Error::Stopped(_))) = result {
-        return Err(error);
-    }
     let remembered = state.memory(&uid).status();
     let before: AccountStatus = remembered.or_else(|| account.status.clone()).unwrap_or_default();
+    let result = match Box::pin(log_in(account, &key, state, &before.retained)).await {
+        Err(Problem::Operator(error @ Error::Stopped(_))) => return Err(error),
+        Err(problem) => Err(Box::pin(state.explain(&key, problem)).await),
+        login => login,
+    };
     let mut status = before.clone();
     fill(&mut status, &result);
     status.dependants = dependants.iter().take(LIST_MAX).cloned().collect();
@@ -96,7 +100,9 @@ async fn run(account: &Account, state: &State) -> Result<Action, Error> {
     status.report.last_handled_reconcile_at = account.annotations().get(annotation::RECONCILE_AT).cloned();
     let mut events = report::merge(&mut status.report.conditions, &findings, generation, Timestamp::now());
     events.extend(state.take_other_writer(&uid).as_deref().map(report::other_controller_event));
-    let important = status.report != before.report || status.dependants != before.dependants;
+    let important = status.report != before.report
+        || status.dependants != before.dependants
+        || !Retained::have_same_names(&status.retained, &before.retained);
     if status != before && (important || state.may_write_numbers(false)) {
         state.context.writer.status_of(account, FIELD_MANAGER, &status).await?;
         state.remember(&uid, |memory| memory.wrote(&status));
@@ -123,7 +129,12 @@ fn next(key: &ObjectKey, state: &State, result: &Result<Login, Problem>, ending:
     }
 }
 
-async fn log_in(account: &Account, key: &ObjectKey, state: &State) -> Result<Login, Problem> {
+async fn log_in(
+    account: &Account,
+    key: &ObjectKey,
+    state: &State,
+    known: &[Retained],
+) -> Result<Login, Problem> {
     let mut resolver = Resolver::new(&state.context.client, &state.context.settings, &key.namespace);
     let result = resolver.resolve_account(account).await;
     let session = result.as_ref().ok().map(|connection| connection.key);
@@ -134,12 +145,23 @@ async fn log_in(account: &Account, key: &ObjectKey, state: &State) -> Result<Log
     let server = shared.server().await?;
     let stats = shared.account(&js).await?;
     let server = report::server_status(&server, stats.api.level);
-    Ok(Login { server, stats })
+    let streams = async {
+        let all = js.streams(|_| true).await?;
+        Ok(all
+            .into_iter()
+            .map(|it| (retained::stream("", &it.config, &it.state), Some(it.config.metadata)))
+            .collect())
+    };
+    let retained = Box::pin(retained::survey(&state.context, account, (known, stats.streams), streams)).await;
+    Ok(Login { server, stats, retained })
 }
 
 fn fill(status: &mut AccountStatus, result: &Result<Login, Problem>) {
     match result {
-        Ok(Login { server, stats }) => {
+        Ok(Login { server, stats, retained }) => {
+            if let Some(retained) = retained {
+                status.retained = retained.iter().take(RETAINED_MAX).cloned().collect();
+            }
             status.report.last_error.clear();
             status.report.server = Some(server.clone());
             status.usage = Some(AccountUsage {

@@ -47,14 +47,14 @@ fn applied<K: Asset>(status: &mut K::Status, hash: &str) {
     hash.clone_into(&mut status.report_mut().last_applied_hash);
 }
 
-/// Takes a step for a stream.
+/// Takes a step for a stream. A new one gets up to `replicas_max` replicas.
 ///
 /// # Errors
 /// If a request fails, or the resource has changed.
 pub async fn stream<K: Asset>(
     reconciler: &Reconciler<'_, K>,
     site: &Site<'_>,
-    (target, plan): (&Target, Plan<StreamConfig>),
+    (target, plan, replicas_max): (&Target, Plan<StreamConfig>, i64),
     (found, status): (&mut Option<Found>, &mut K::Status),
     hash: &str,
 ) -> Result<Decision, Problem> {
@@ -70,8 +70,14 @@ pub async fn stream<K: Asset>(
     site.shared.wrote(target);
     match &plan.step {
         Step::Create(config) => {
-            let info = site.js.create_stream(name, config.as_ref()).await?;
-            keep(reconciler, hash, &normal_stream(&info.config), config.as_ref());
+            let info = site.js.create_replicated(config, replicas_max).await?;
+            let num_replicas = config.num_replicas.max(info.config.num_replicas);
+            keep(
+                reconciler,
+                hash,
+                &normal_stream(&info.config),
+                &StreamConfig { num_replicas, ..*config.clone() },
+            );
             *found = Some(Found::Stream(Box::new(info)));
             // The user may lack the permission to receive advisories.
             reconciler.state.wake(reconciler.state.index.consumers_of(site.shared.key, name));
@@ -105,6 +111,9 @@ pub async fn stream<K: Asset>(
     }
     if plan.step != Step::Recreate {
         applied::<K>(status, hash);
+    }
+    if plan.adopts {
+        reconciler.state.context.owners.note_change();
     }
     tracing::info!(
         kind = K::KIND,
@@ -188,6 +197,11 @@ pub async fn consumer<K: Asset>(
     if plan.step != Step::Recreate {
         applied::<K>(status, hash);
         status.set_resume_at(None);
+    }
+    if plan.adopts {
+        // No advisory tells the stream's resource that the consumer is no longer retained.
+        reconciler.state.context.owners.note_change();
+        reconciler.state.wake(reconciler.state.index.neighbours(&reconciler.key));
     }
     tracing::info!(
         kind = K::KIND,

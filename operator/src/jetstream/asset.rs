@@ -1,6 +1,7 @@
 //! The traits that let one reconciler handle Streams, Consumers, KeyValues and ObjectStores.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use api::jetstream::cluster::ClusterInfo;
 use api::jetstream::consumer::ConsumerInfo;
@@ -12,8 +13,8 @@ use crd::conditions::ConditionType;
 use crd::conditions::Reason;
 use crd::jetstream::options::AssetOptions;
 use crd::jetstream::status::{
-    BucketState, ConsumerState, ConsumerStatus, LIST_MAX, Peer, Replication, Report, SourceState,
-    StreamState, StreamStatus,
+    BucketState, ConsumerState, ConsumerStatus, EffectiveConfig, LIST_MAX, Peer, RETAINED_MAX, Replication,
+    Report, Retained, SourceState, StreamState, StreamStatus,
 };
 use crd::jetstream::{Consumer, KeyValue, ObjectStore, Stream, finalizer};
 use serde::Serialize;
@@ -23,7 +24,7 @@ use super::desired::{self, Desired, SpecProblem, is_token};
 use crate::connection::jetstream::Js;
 use crate::connection::problem::Problem;
 use crate::kubernetes::writer::Object;
-use crate::status_value::{count, whole_seconds};
+use crate::status_value::{count, subjects_column, whole_seconds};
 
 /// What was found on the server.
 #[derive(Clone, Debug)]
@@ -56,6 +57,16 @@ impl Found {
                 .filter(needs_attention)
                 .find(|own| own.consumer.is_empty()),
             Self::Consumer(info) => info.health.as_ref()?.problems.iter().find(needs_attention),
+        }
+    }
+
+    /// Its values of the settings that a spec can omit.
+    pub(super) fn config(&self) -> EffectiveConfig {
+        match self {
+            Self::Stream(info) => desired::omitted::of_stream(&info.config),
+            Self::Consumer(info) => {
+                info.config.as_ref().map(desired::omitted::of_consumer).unwrap_or_default()
+            }
         }
     }
 
@@ -95,6 +106,15 @@ pub struct Target {
     pub stream: String,
     /// The consumer.
     pub consumer: Option<String>,
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.consumer {
+            None => write!(f, "stream `{}`", self.stream),
+            Some(name) => write!(f, "consumer `{name}` of stream `{}`", self.stream),
+        }
+    }
 }
 
 impl Target {
@@ -176,12 +196,17 @@ pub trait Status: Clone + Default + PartialEq + Serialize + DeserializeOwned + S
     }
     /// Sets that sequence.
     fn set_resume_at(&mut self, _: Option<u64>) {}
-    /// The uid of the last resource that managed a consumer's stream.
-    fn stream_owner(&self) -> Option<&str> {
-        None
+    /// The last known values of the settings that a spec can omit. They outlast the stream or consumer, so that it is
+    /// created again with them.
+    fn config(&self) -> EffectiveConfig;
+    /// Sets those values.
+    fn set_config(&mut self, config: EffectiveConfig);
+    /// The consumers of a stream whose resources were deleted.
+    fn retained(&self) -> &[Retained] {
+        &[]
     }
-    /// Sets that uid.
-    fn set_stream_owner(&mut self, _: &str) {}
+    /// Sets those consumers.
+    fn set_retained(&mut self, _: Vec<Retained>) {}
 }
 
 /// An object of one of the kinds.
@@ -195,11 +220,13 @@ pub trait Asset: Object + 'static {
 
     /// The connection settings and policies.
     fn options(&self) -> &AssetOptions;
-    /// The desired configuration.
+    /// Whether the spec has `replicas`.
+    fn has_replicas(&self) -> bool;
+    /// The desired configuration, with the `present` values of the settings that the spec omits.
     ///
     /// # Errors
     /// If the spec is invalid.
-    fn desired(&self) -> Result<Desired, SpecProblem>;
+    fn desired(&self, present: EffectiveConfig) -> Result<Desired, SpecProblem>;
     /// The names on the server; `None` if they are invalid.
     fn target(&self) -> Option<Target>;
     /// Its status.
@@ -217,8 +244,12 @@ macro_rules! asset {
                 &self.spec.options
             }
 
-            fn desired(&self) -> Result<Desired, SpecProblem> {
-                $desired(&self.spec)
+            fn has_replicas(&self) -> bool {
+                self.spec.replicas.is_some()
+            }
+
+            fn desired(&self, present: EffectiveConfig) -> Result<Desired, SpecProblem> {
+                $desired(&self.spec, present)
             }
 
             fn target(&self) -> Option<Target> {
@@ -237,7 +268,7 @@ asset!(
     "Stream",
     finalizer::STREAM,
     StreamStatus,
-    |spec| desired::stream(spec).map(|config| Desired::Stream(Box::new(config))),
+    |spec, present| desired::stream(spec, present).map(|config| Desired::Stream(Box::new(config))),
     |spec: &crd::jetstream::StreamSpec| Target::checked(spec.name.clone(), None)
 );
 asset!(
@@ -245,7 +276,7 @@ asset!(
     "KeyValue",
     finalizer::KEY_VALUE,
     StreamStatus,
-    |spec| desired::key_value(spec).map(|config| Desired::Stream(Box::new(config))),
+    |spec, present| desired::key_value(spec, present).map(|config| Desired::Stream(Box::new(config))),
     |spec: &crd::jetstream::KeyValueSpec| Target::checked(format!("KV_{}", spec.bucket), None)
 );
 asset!(
@@ -253,7 +284,7 @@ asset!(
     "ObjectStore",
     finalizer::OBJECT_STORE,
     StreamStatus,
-    |spec| desired::object_store(spec).map(|config| Desired::Stream(Box::new(config))),
+    |spec, present| desired::object_store(spec, present).map(|config| Desired::Stream(Box::new(config))),
     |spec: &crd::jetstream::ObjectStoreSpec| Target::checked(format!("OBJ_{}", spec.bucket), None)
 );
 asset!(
@@ -261,7 +292,7 @@ asset!(
     "Consumer",
     finalizer::CONSUMER,
     ConsumerStatus,
-    |spec| desired::consumer(spec).map(|consumer| Desired::Consumer(Box::new(consumer))),
+    |spec, present| desired::consumer(spec, present).map(|consumer| Desired::Consumer(Box::new(consumer))),
     |spec: &crd::jetstream::ConsumerSpec| Target::checked(
         spec.stream_name.clone(),
         Some(spec.consumer_name().to_owned())
@@ -306,13 +337,6 @@ fn source(info: &api::jetstream::stream::StreamSourceInfo) -> SourceState {
     }
 }
 
-fn subjects_column(subjects: &[String]) -> String {
-    const SHOWN_MAX: usize = 5;
-    let shown = subjects.iter().take(SHOWN_MAX).map(|subject| format!("{subject:.100}"));
-    let rest = (subjects.len() > SHOWN_MAX).then(|| format!("+{}", subjects.len() - SHOWN_MAX));
-    Vec::from_iter(shown.chain(rest)).join(",")
-}
-
 impl Status for StreamStatus {
     fn report(&self) -> &Report {
         &self.report
@@ -342,6 +366,23 @@ impl Status for StreamStatus {
         self.state.as_ref().map(|state| state.consumers)
     }
 
+    fn config(&self) -> EffectiveConfig {
+        self.config.unwrap_or_default()
+    }
+
+    fn set_config(&mut self, config: EffectiveConfig) {
+        self.config = Some(config).filter(|it| *it != EffectiveConfig::default());
+    }
+
+    fn retained(&self) -> &[Retained] {
+        &self.retained
+    }
+
+    fn set_retained(&mut self, mut retained: Vec<Retained>) {
+        retained.truncate(RETAINED_MAX);
+        self.retained = retained;
+    }
+
     fn observe(&mut self, target: &Target, found: Option<&Found>) {
         self.stream_name.clone_from(&target.stream);
         let Some(Found::Stream(info)) = found else {
@@ -349,12 +390,14 @@ impl Status for StreamStatus {
                 report: self.report.clone(),
                 stream_name: self.stream_name.clone(),
                 created: self.created.clone(),
+                config: self.config,
                 ..Self::default()
             };
             return;
         };
         let (config, state) = (&info.config, &info.state);
         self.created = whole_seconds(info.created);
+        self.config = found.map(Found::config);
         self.subjects = subjects_column(&config.subjects);
         self.state = Some(StreamState {
             messages: count(state.messages),
@@ -412,6 +455,7 @@ impl Status for ConsumerStatus {
             return;
         };
         self.created = whole_seconds(info.created);
+        self.config = found.map(Found::config);
         let worst = found.and_then(Found::worst_problem);
         self.state = Some(ConsumerState {
             problem: worst.map(|problem| problem.kind.as_str().to_owned()).unwrap_or_default(),
@@ -441,12 +485,12 @@ impl Status for ConsumerStatus {
         self.resume_at = sequence.map(count);
     }
 
-    fn stream_owner(&self) -> Option<&str> {
-        self.stream_owner.as_deref()
+    fn config(&self) -> EffectiveConfig {
+        self.config.unwrap_or_default()
     }
 
-    fn set_stream_owner(&mut self, uid: &str) {
-        self.stream_owner = Some(text(uid));
+    fn set_config(&mut self, config: EffectiveConfig) {
+        self.config = Some(config).filter(|it| *it != EffectiveConfig::default());
     }
 }
 

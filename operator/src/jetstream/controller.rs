@@ -26,7 +26,7 @@ use super::index::ObjectKey;
 use super::pool::Notification;
 use super::state::State;
 use super::versions::Versions;
-use super::{accounts, reconcile, tombstones, volume_losses};
+use super::{accounts, reconcile, retention, volume_losses};
 use crate::connection::dependency::Dependency;
 use crate::connection::outage;
 use crate::connection::resolver::Key;
@@ -118,7 +118,7 @@ fn watched<K: Object + 'static>(
     state: &Arc<State>,
     kind: &'static str,
     scope: Option<&str>,
-    observe: fn(&State, &K),
+    on_deletion: fn(&Arc<State>, &K),
 ) -> (Store<DeserializeGuard<K>>, BoxStream<'static, Trigger<DeserializeGuard<K>>>) {
     let (store, writer) = reflector::store();
     let mut versions = Versions::<Identity>::default();
@@ -138,9 +138,7 @@ fn watched<K: Object + 'static>(
                         if let (Ok(object), Some(other)) = (&object.0, object.managed_fields().first()) {
                             state.disturbed(&identity.key, object, other.manager.as_deref());
                         }
-                        if let Ok(object) = &object.0 {
-                            observe(&state, object);
-                        }
+                        state.context.owners.add(&identity.uid);
                         let new = versions.shown(identity, &version_of(&object));
                         new.then(|| Ok(ObjectRef::from_obj(&object).into()))
                     }
@@ -148,6 +146,9 @@ fn watched<K: Object + 'static>(
                         let gone = Identity::of(kind, &object);
                         versions.gone(&gone);
                         state.forget(&gone.key, &gone.uid);
+                        if let Ok(object) = &object.0 {
+                            on_deletion(&state, object);
+                        }
                         None
                     }
                     Ok(Event::Init) => {
@@ -221,16 +222,22 @@ where
         state.add_dependants(Box::new(move |namespace, name| users_of(&users, namespace, name)));
     };
     let run = |object: Arc<K>, state: Arc<State>| apart(reconcile::reconcile::<K>(object, state));
-    let observe = |state: &State, object: &K| state.wake(state.tombstones.observe(object));
-    work(&state, (K::KIND, scope), (dependants, observe), (run, reconcile::after_error::<K>), stop).await;
+    work(
+        &state,
+        (K::KIND, scope),
+        (dependants, retention::announce::<K>),
+        (run, reconcile::after_error::<K>),
+        stop,
+    )
+    .await;
 }
 
 /// Watches the objects of a kind and runs passes over them until `stop` completes. `begin` sees the store before anything is in it,
-/// and `observe` each version of an object.
+/// and `on_deletion` each object that is deleted.
 async fn work<K, F>(
     state: &Arc<State>,
     (kind, scope): (&'static str, Option<String>),
-    (begin, observe): (impl FnOnce(&Store<DeserializeGuard<K>>), fn(&State, &K)),
+    (begin, on_deletion): (impl FnOnce(&Store<DeserializeGuard<K>>), fn(&Arc<State>, &K)),
     (run, after_error): (
         impl Fn(Arc<K>, Arc<State>) -> BoxFuture<'static, Result<Action, Error>> + Copy + Send + 'static,
         impl Fn(Arc<K>, &Error, Arc<State>) -> Action,
@@ -242,12 +249,23 @@ async fn work<K, F>(
     F::Output: Clone + Send + Sync,
 {
     let receiver = state.register(kind, scope.clone());
-    let (store, requests) = watched::<K>(state, kind, scope.as_deref(), observe);
+    let (store, requests) = watched::<K>(state, kind, scope.as_deref(), on_deletion);
     begin(&store);
     let queue = stream::select(requests, wake_ups(receiver)).take_until(stop);
     let config = Config::default().concurrency(CONCURRENCY).debounce(DEBOUNCE);
-    let run = |object, state: Arc<State>| {
-        undecodable::reconcile(object, Arc::clone(&state.context), move |object| run(object, state)).boxed()
+    let live = store.clone();
+    let run = |object: Arc<DeserializeGuard<K>>, state: Arc<State>| {
+        let (live, shared) = (live.clone(), Arc::clone(&state));
+        let (identity, reference) = (Identity::of(kind, &*object), ObjectRef::from_obj(&*object));
+        let result =
+            undecodable::reconcile(object, Arc::clone(&state.context), move |object| run(object, state));
+        // An object without a finalizer can go during its reconcile, which then leaves entries and metrics behind.
+        let clean_up = move |_: &_| {
+            if live.get(&reference).is_none() {
+                shared.forget(&identity.key, &identity.uid);
+            }
+        };
+        result.inspect(clean_up).boxed()
     };
     let after_error = |object: Arc<DeserializeGuard<K>>, error: &Error, state| {
         undecodable::after_error(&object, |object| after_error(object, error, state))
@@ -261,7 +279,7 @@ async fn work<K, F>(
         .await;
 }
 
-/// Objects of one kind that connect by an Account. A tombstone does not keep it, so that the next deployment finds it gone.
+/// Objects of one kind that connect by an Account.
 fn users_of<K: Asset>(store: &Store<DeserializeGuard<K>>, namespace: &str, name: &str) -> Vec<String> {
     let uses = |object: &&K| {
         let own = object.namespace().unwrap_or_default();
@@ -271,7 +289,7 @@ fn users_of<K: Asset>(store: &Store<DeserializeGuard<K>>, namespace: &str, name:
             let there = if reference.namespace.is_empty() { own.as_str() } else { &reference.namespace };
             !reference.is_nats_account() && reference.name == name && there == namespace
         });
-        (by_name || by_reference) && tombstones::origin(*object).is_none()
+        by_name || by_reference
     };
     let state = store.state();
     state

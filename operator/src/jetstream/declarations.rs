@@ -17,7 +17,6 @@ use tokio::sync::Mutex;
 
 use super::asset::{Asset, Status, Target};
 use super::index::ObjectKey;
-use super::tombstones;
 use crate::context::Context;
 use crate::error::Error;
 use crate::kubernetes::scope::{api, scopes};
@@ -35,8 +34,6 @@ pub(super) struct Declaration {
     pub(super) created: Option<Timestamp>,
     /// Whether its current spec is Ready.
     pub(super) is_ready: bool,
-    /// Whether it was ever applied.
-    pub(super) is_managed: bool,
     target: Target,
 }
 
@@ -114,7 +111,7 @@ impl Listing {
         if object.meta().deletion_timestamp.is_some() {
             return self.deleted.extend(object.uid());
         }
-        let declares = object.options().mode != Mode::Observe && tombstones::origin(object).is_none();
+        let declares = object.options().mode != Mode::Observe;
         let Some(target) = object.target().filter(|_| declares) else { return };
         let ready =
             object.status().and_then(|it| conditions::find(&it.report().conditions, ConditionType::Ready));
@@ -124,7 +121,6 @@ impl Listing {
             created: object.creation_timestamp().map(|time| time.0),
             is_ready: ready
                 .is_some_and(|it| it.status == "True" && it.observed_generation == object.meta().generation),
-            is_managed: object.status().is_some_and(Status::managed),
             target,
         });
     }

@@ -3,7 +3,7 @@
 
 use api::jetstream::account::AccountStats;
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig};
-use api::jetstream::stream::{Storage, StreamConfig};
+use api::jetstream::stream::{PersistMode, Storage, StreamConfig};
 use crd::NatsCluster;
 use crd::conditions::Reason;
 use kube::Api;
@@ -80,11 +80,27 @@ async fn taken_subject(js: &Js<'_>, wanted: &StreamConfig) -> Option<String> {
         if let Some(other) = names.iter().find(|name| **name != wanted.name) {
             return Some(format!(
                 "subject `{subject}` overlaps with stream `{other:.255}`: change the subjects of one of the two; \
-                 for a stream without a resource, use `nats stream edit`"
+                 if that stream has no resource, use `nats stream edit`, or delete it with `nats stream rm`"
             ));
         }
     }
     None
+}
+
+/// Reports a stream that has one copy although its spec does not ask for that, as after its cluster has grown.
+pub(super) async fn find_single_copy<K: Asset>(
+    reconciler: &Reconciler<'_, K>,
+    present: &StreamConfig,
+) -> Option<String> {
+    let may_grow = present.placement.is_none() && present.persist_mode != PersistMode::Async;
+    if present.num_replicas > 1 || reconciler.object.has_replicas() || !may_grow {
+        return None;
+    }
+    let (connection, _) =
+        reconciler.state.resolve(&reconciler.key.namespace, reconciler.object.options()).await;
+    (connection.ok()?.options.addresses.len() > 1).then(|| {
+        "it has one copy, although its cluster has several servers: set replicas to 3, or to 1 to accept that".to_owned()
+    })
 }
 
 /// A likely mistake in a consumer that its server has accepted.
@@ -117,10 +133,8 @@ fn find_own_mistake(consumer: &ConsumerConfig, stream: &StreamConfig) -> Option<
             stream.name
         ));
     }
-    (consumer.ack_policy == AckPolicy::None && consumer.max_deliver > 1).then(|| {
-        "maxDeliver has no effect, because ackPolicy is none, its default: set ackPolicy to explicit"
-            .to_owned()
-    })
+    (consumer.ack_policy == AckPolicy::None && consumer.max_deliver > 1)
+        .then(|| "maxDeliver has no effect, because ackPolicy is none: set ackPolicy to explicit".to_owned())
 }
 
 #[cfg(test)]

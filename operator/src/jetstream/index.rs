@@ -48,7 +48,8 @@ pub struct Index {
 #[derive(Default)]
 struct Inner {
     entries: HashMap<ObjectKey, Entry>,
-    of_stream: HashMap<(Key, String), BTreeSet<ObjectKey>>,
+    /// By the stream's name, on any connection.
+    of_stream: HashMap<String, BTreeSet<ObjectKey>>,
     of_session: HashMap<Key, BTreeSet<ObjectKey>>,
     of_dependency: HashMap<Dependency, BTreeSet<ObjectKey>>,
 }
@@ -67,7 +68,7 @@ impl Inner {
         let Some(entry) = self.entries.remove(object) else { return };
         if let Some(session) = entry.session {
             take_out(&mut self.of_session, &session, object);
-            take_out(&mut self.of_stream, &(session, entry.stream), object);
+            take_out(&mut self.of_stream, &entry.stream, object);
         }
         for dependency in &entry.depends {
             take_out(&mut self.of_dependency, dependency, object);
@@ -85,7 +86,7 @@ impl Index {
         inner.forget(object);
         if let Some(session) = entry.session {
             inner.of_session.entry(session).or_default().insert(object.clone());
-            inner.of_stream.entry((session, entry.stream.clone())).or_default().insert(object.clone());
+            inner.of_stream.entry(entry.stream.clone()).or_default().insert(object.clone());
         }
         for dependency in &entry.depends {
             inner.of_dependency.entry(dependency.clone()).or_default().insert(object.clone());
@@ -93,12 +94,22 @@ impl Index {
         inner.entries.insert(object.clone(), entry);
     }
 
-    /// Gives a tombstone the entry of its origin, whose connection may outlast its Secret.
-    pub fn copy(&self, from: &ObjectKey, to: &ObjectKey) {
-        let entry = self.inner.lock().entries.get(from).cloned();
-        if let Some(entry) = entry {
-            self.record(to, entry);
-        }
+    /// The other objects that the end of this one may concern: those that declare the same names, and those that manage
+    /// its stream. Different connections may lead to one account.
+    #[must_use]
+    pub fn neighbours(&self, object: &ObjectKey) -> Vec<ObjectKey> {
+        let inner = self.inner.lock();
+        let Some(own) = inner.entries.get(object).filter(|own| !own.stream.is_empty()) else {
+            return Vec::new();
+        };
+        let is_concerned = |other: &&ObjectKey| {
+            *other != object
+                && inner
+                    .entries
+                    .get(*other)
+                    .is_some_and(|it| it.consumer.is_none() || it.consumer == own.consumer)
+        };
+        inner.of_stream.get(&own.stream).into_iter().flatten().filter(is_concerned).cloned().collect()
     }
 
     /// Drops an object that is gone.
@@ -139,7 +150,7 @@ impl Index {
         let cluster = self.cluster_of(consumer);
         let inner = self.inner.lock();
         let Some(own) = inner.entries.get(consumer) else { return false };
-        let of_session = own.session.and_then(|session| inner.of_stream.get(&(session, own.stream.clone())));
+        let of_session = own.session.and_then(|session| inner.of_session.get(&session));
         let of_cluster = cluster.and_then(|cluster| inner.of_dependency.get(&cluster));
         let mut others =
             of_session.into_iter().chain(of_cluster).flatten().filter_map(|it| inner.entries.get(it));
@@ -160,9 +171,12 @@ impl Index {
         wanted: impl Fn(Option<&String>) -> bool,
     ) -> Vec<ObjectKey> {
         let inner = self.inner.lock();
-        let objects = inner.of_stream.get(&(session, stream.to_owned())).into_iter().flatten();
+        let objects = inner.of_stream.get(stream).into_iter().flatten();
         let is_wanted = |object: &&ObjectKey| {
-            inner.entries.get(*object).is_some_and(|entry| wanted(entry.consumer.as_ref()))
+            inner
+                .entries
+                .get(*object)
+                .is_some_and(|entry| entry.session == Some(session) && wanted(entry.consumer.as_ref()))
         };
         objects.filter(is_wanted).cloned().collect()
     }
@@ -240,6 +254,8 @@ mod tests {
         assert!(index.of(key, &Target::new("S", Some("D"))).is_empty());
         assert_eq!(index.managers_of(key, "S"), std::slice::from_ref(&stream));
         assert_eq!(index.consumers_of(key, "S"), std::slice::from_ref(&consumer));
+        assert_eq!(index.neighbours(&consumer), [stream.clone(), elsewhere.clone()]);
+        assert_eq!(index.neighbours(&stream), std::slice::from_ref(&elsewhere));
         assert!(index.consumers_of(other, "S").is_empty());
         assert_eq!(index.of_session(other), std::slice::from_ref(&elsewhere));
         assert_eq!(index.of_dependency(&Dependency::secret("ns", "s")).len(), 3);

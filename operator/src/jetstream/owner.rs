@@ -5,7 +5,7 @@ use std::fmt;
 
 use crd::jetstream::metadata::OWNER;
 
-use crate::kubernetes::is_object_name;
+use crate::owners::Owner;
 
 /// The mark of an object. It names the Kubernetes cluster, so that two clusters that manage one NATS system do not undo each
 /// other's work, and the kind, because a Stream and a KeyValue of one name may ask for the same stream.
@@ -44,36 +44,12 @@ pub enum Ownership {
     Elsewhere(String),
 }
 
-/// An object that a mark names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Owner<'a> {
-    /// Its namespace.
-    pub namespace: &'a str,
-    /// Its kind.
-    pub kind: &'a str,
-    /// Its name.
-    pub name: &'a str,
-    /// Its uid.
-    pub uid: &'a str,
-}
-
 impl Mark {
     /// Another object of this Kubernetes cluster whose mark the metadata has.
     #[must_use]
     pub fn other_here<'a>(&self, metadata: &'a BTreeMap<String, String>) -> Option<Owner<'a>> {
         let Ownership::Other(_) = self.ownership(metadata) else { return None };
-        let parts: Vec<&str> = metadata.get(OWNER)?.splitn(5, '/').collect();
-        let [cluster, namespace, kind, name, uid] = parts[..] else { return None };
-        let is_here = cluster == self.cluster && is_object_name(namespace) && is_object_name(name);
-        is_here.then_some(Owner { namespace, kind, name, uid })
-    }
-
-    /// The uid in the metadata's mark, if that is from this Kubernetes cluster.
-    #[must_use]
-    pub fn uid_here<'a>(&self, metadata: &'a BTreeMap<String, String>) -> Option<&'a str> {
-        let parts: Vec<&str> = metadata.get(OWNER)?.splitn(5, '/').collect();
-        let [cluster, _, _, _, uid] = parts[..] else { return None };
-        (cluster == self.cluster).then_some(uid)
+        Owner::of(&self.cluster, metadata)
     }
 
     /// Reads who manages something from its metadata.

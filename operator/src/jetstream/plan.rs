@@ -468,7 +468,7 @@ fn immutable_change<C: Config>(
             Reason::ImmutableChange,
             &format!("restore the old value, or set updateStrategy to Recreate, which {}", C::RECREATION),
         ),
-        _ if *ownership == Ownership::Unmarked => refuse(
+        _ if *ownership != Ownership::Ours => refuse(
             Reason::ImmutableChange,
             "an unmanaged stream or consumer is never recreated: make the spec match first",
         ),
@@ -485,18 +485,13 @@ fn immutable_change<C: Config>(
     }
 }
 
-/// The step for a resource that is being deleted.
+/// The step for a deleted resource with `deletionPolicy: Delete`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Removal {
     /// It no longer exists.
     Gone,
     /// Delete it.
     Delete,
-    /// Keep it, and remove the owner mark.
-    Retain {
-        /// Whether it has the mark.
-        marked: bool,
-    },
     /// Keep it, because it has this other owner.
     Foreign(String),
     /// It is not empty and protected.
@@ -506,8 +501,6 @@ pub enum Removal {
 /// The deletion policies of a resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DeletionRules {
-    /// Whether to keep the stream or consumer.
-    pub retain: bool,
     /// Whether to keep it while it is not empty.
     pub protected: bool,
     /// Whether the resource was ever applied. Deleting one that never was leaves an existing stream alone.
@@ -535,9 +528,6 @@ pub fn removal(
             return Removal::Foreign("an earlier resource of this name".to_owned());
         }
         _ => {}
-    }
-    if rules.retain {
-        return Removal::Retain { marked: ownership != Ownership::Unmarked };
     }
     if rules.protected && !is_empty { Removal::Protected } else { Removal::Delete }
 }

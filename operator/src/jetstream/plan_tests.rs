@@ -3,6 +3,7 @@
 use api::duration::Nanos;
 use api::jetstream::account::Limits;
 use api::jetstream::stream::{Discard, Placement, Retention, Storage, StreamSource, StreamState};
+use crd::jetstream::status::EffectiveConfig;
 use crd::jetstream::{ConsumerSpec, StreamSpec};
 use serde_json::{Value, json};
 
@@ -38,7 +39,7 @@ fn rules() -> Rules {
 }
 
 /// The end of an object that managed something and says nothing about it.
-const MANAGED: DeletionRules = DeletionRules { retain: false, protected: false, managed: true };
+const MANAGED: DeletionRules = DeletionRules { protected: false, managed: true };
 
 fn desired_stream(changes: Value) -> StreamConfig {
     let mut spec = json!({ "name": "orders", "subjects": ["orders.>"], "storage": "file" });
@@ -47,7 +48,7 @@ fn desired_stream(changes: Value) -> StreamConfig {
         spec[key] = value;
     }
     let spec: StreamSpec = serde_json::from_value(spec).unwrap();
-    desired::stream(&spec).unwrap()
+    desired::stream(&spec, EffectiveConfig::default()).unwrap()
 }
 
 /// What a server shows of a stream that was made from a spec and marked.
@@ -331,14 +332,11 @@ fn the_end_of_an_object_follows_its_policies() {
     let (ours, unmarked) = (metadata(Some(mark())), metadata(None));
     let adopt = AdoptionPolicy::Adopt;
     let end = |observed, rules| removal(observed, Some(&mark()), adopt, rules);
-    let (retain, protected) =
-        (DeletionRules { retain: true, ..MANAGED }, DeletionRules { protected: true, ..MANAGED });
+    let protected = DeletionRules { protected: true, ..MANAGED };
     assert_eq!(end(None, MANAGED), Removal::Gone);
     assert_eq!(end(Some((&ours, false)), MANAGED), Removal::Delete);
     assert_eq!(end(Some((&ours, false)), protected), Removal::Protected);
     assert_eq!(end(Some((&ours, true)), protected), Removal::Delete);
-    assert_eq!(end(Some((&ours, false)), retain), Removal::Retain { marked: true });
-    assert_eq!(end(Some((&unmarked, false)), retain), Removal::Retain { marked: false });
     // Made by a controller that leaves no marks.
     assert_eq!(end(Some((&unmarked, false)), MANAGED), Removal::Delete);
     // It was never ours, because the policy never let us adopt it.
@@ -367,6 +365,15 @@ fn an_object_that_never_managed_anything_takes_nothing_with_it() {
 }
 
 #[test]
+fn the_retained_stream_of_a_namesake_is_adopted_but_never_recreated() {
+    let retained = shown(&desired_stream(json!({})), Some(&Mark { uid: "u0".to_owned(), ..mark() }), 5);
+    let recreating = Rules { strategy: UpdateStrategy::Recreate, ..rules() };
+    let next = |changes| stream(&desired_stream(changes), Some(&retained), &recreating);
+    assert!(next(json!({})).adopts);
+    assert_eq!(next(json!({ "storage": "memory" })).step, Step::Refuse(Reason::ImmutableChange));
+}
+
+#[test]
 fn what_a_gone_object_managed_may_be_adopted() {
     let other = Mark { name: "other".to_owned(), ..mark() };
     let present = shown(&desired_stream(json!({ "maxMsgs": 7 })), Some(&other), 5);
@@ -388,7 +395,7 @@ fn desired_consumer(changes: Value) -> desired::DesiredConsumer {
         spec[key] = value;
     }
     let spec: ConsumerSpec = serde_json::from_value(spec).unwrap();
-    desired::consumer(&spec).unwrap()
+    desired::consumer(&spec, EffectiveConfig::default()).unwrap()
 }
 
 fn info_of(config: ConsumerConfig, ack_floor: u64) -> ConsumerInfo {

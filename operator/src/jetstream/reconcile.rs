@@ -7,11 +7,12 @@ use api::Time;
 use api::jetstream::account::AccountStats;
 use api::jetstream::consumer::{ConsumerConfig, Extension};
 use api::jetstream::metadata as level;
-use api::jetstream::stream::{Storage, StreamConfig, StreamInfo};
+use api::jetstream::stream::{PersistMode, Storage, StreamConfig, StreamInfo};
 use crd::conditions;
 use crd::conditions::{ConditionType, Reason};
 use crd::jetstream::FIELD_MANAGER;
 use crd::jetstream::options::UpdateStrategy;
+use crd::jetstream::status::EffectiveConfig;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use kube::runtime::controller::Action;
@@ -23,11 +24,11 @@ use super::compare::{Change, fields};
 use super::data_loss;
 use super::desired::{Desired, DesiredConsumer};
 use super::index::ObjectKey;
-use super::plan::{self, ConsumerFacts, Rules, Step};
+use super::plan::{self, ConsumerFacts, Plan, Step};
 use super::reconciler::{NEXT_STEP, RECREATED, Reconciler, is_converging};
-use super::report::{self, Decision, ReadOnly};
+use super::report::{self, Decision, Outcome, ReadOnly};
 use super::state::{State, label};
-use super::{diagnosis, displacement, recreation, removal, restores, tombstones};
+use super::{diagnosis, recreation, removal, restores, retention};
 use crate::connection::backup_servers;
 use crate::connection::problem::Problem;
 use crate::error::Error;
@@ -37,6 +38,9 @@ const RECONCILE_DEADLINE: Duration = Duration::from_secs(30);
 /// The requeue delay while a namespace has no free slot. A freed slot triggers the next reconcile, so this only covers
 /// lost triggers.
 const CROWDED_PAUSE: Duration = Duration::from_secs(60);
+/// The most replicas of a new stream whose spec omits them.
+const DEFAULT_REPLICAS_MAX: i64 = 3;
+
 /// Reconciles one object.
 ///
 /// # Errors
@@ -76,9 +80,6 @@ async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
     if object.meta().deletion_timestamp.is_some() {
         return removal::run(&reconciler).await;
     }
-    if let Some(origin) = tombstones::origin(object) {
-        return removal::run_unfinished(&reconciler, origin).await;
-    }
     let mut status = reconciler.status();
     let Some(mut entered) = state.enter(&reconciler.key, !status.existed()) else {
         return Ok(Action::requeue(CROWDED_PAUSE.mul_f64(rand::random_range(0.5..1.5))));
@@ -89,16 +90,14 @@ async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
     reconciler.bypass_cache = entered.is_notified() || may_recreate || health.is_some_and(is_converging);
     if !reconciler.read_only.any() {
         let writer = &state.context.writer;
-        match writer.set_finalizer_of(object, K::FINALIZER, FIELD_MANAGER, true).await {
-            Ok(is_new) => reconciler.confirmed = is_new.then(Instant::now),
+        match writer.set_finalizer_of(object, K::FINALIZER, FIELD_MANAGER, reconciler.deletes_data()).await {
+            Ok(is_changed) => reconciler.confirmed = is_changed.then(Instant::now),
             // The cached object is outdated, and the watch will deliver the new one.
             Err(error) if is_conflict(&error) => return Ok(Action::requeue(NEXT_STEP)),
             Err(error) => return Err(error),
         }
     }
     let (mut found, mut account) = (None, None);
-    // Set beforehand, because a tombstone may come or go during the requests.
-    state.tombstones.set_waiting(&reconciler.key, true);
     let result =
         tokio::time::timeout(RECONCILE_DEADLINE, advance(&reconciler, &mut status, &mut found, &mut account))
             .await;
@@ -108,9 +107,6 @@ async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
             format!("the servers took longer than {} s", RECONCILE_DEADLINE.as_secs()),
         ))
     });
-    if !result.as_ref().is_err_and(|problem| matches!(problem.reason(), Reason::Refused | Reason::Deleting)) {
-        state.tombstones.set_waiting(&reconciler.key, false);
-    }
     match result {
         Err(Problem::Operator(error @ Error::Stopped(_))) => Err(error),
         Err(Problem::Outdated) => Ok(Action::requeue(NEXT_STEP)),
@@ -118,6 +114,10 @@ async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
             if !is_unfinished(&result) {
                 entered.mark_fetched();
             }
+            let result = match result {
+                Err(problem) => Err(Box::pin(state.explain(&reconciler.key, problem)).await),
+                decision => decision,
+            };
             reconciler.report(status, &result, found.as_ref(), account.as_ref()).await
         }
     }
@@ -142,10 +142,10 @@ async fn advance<K: Asset>(
     found: &mut Option<Found>,
     account: &mut Option<AccountStats>,
 ) -> Result<Decision, Problem> {
-    let desired = reconciler.object.desired()?;
+    // Independent of the server, so that the hash changes only with the spec.
+    let desired = reconciler.object.desired(EffectiveConfig::default())?;
     let target = reconciler.target()?;
     let (shared, timeout) = reconciler.connect(&target).await?;
-    displacement::await_namesake(reconciler, &target)?;
     let js = shared.js(timeout, &reconciler.state.context.metrics);
     let site = Site { shared: &shared, js };
     let account = account.insert(shared.account(&js).await?);
@@ -175,26 +175,26 @@ async fn compare<K: Asset>(
         Desired::Stream(config) => {
             check_level(level::stream_level(config), account.api.level)?;
             *found = stream;
+            let storage = wanted_stream(reconciler.object, found.as_ref(), status)?.storage;
             if found.is_none() {
-                Box::pin(await_restore(reconciler, site, (target, config.storage), found)).await?;
+                Box::pin(await_restore(reconciler, site, (target, storage), found)).await?;
             }
-            Box::pin(data_loss::check(
-                reconciler,
-                site,
-                (target, config.storage),
-                (&mut *found, &mut *status),
-            ))
-            .await?;
-            if !reconciler.read_only.any() {
-                Box::pin(displacement::take_subjects(reconciler, site, config)).await?;
+            Box::pin(data_loss::check(reconciler, site, (target, storage), (&mut *found, &mut *status)))
+                .await?;
+            let num_replicas = if reconciler.object.has_replicas() { config.num_replicas } else { 0 };
+            let hash = hash(&StreamConfig { num_replicas, ..*config.clone() });
+            let mut decision =
+                Box::pin(advance_stream(reconciler, site, (target, &hash), (&mut *found, &mut *status)))
+                    .await?;
+            // The consumers of another resource's stream are that resource's to report.
+            if let Some(info) = stream_of(found.as_ref())
+                .filter(|_| decision.outcome != Outcome::Refused(Reason::OwnedByOther))
+            {
+                let held = Box::pin(retention::check_consumers(reconciler, &site.js, info, status)).await;
+                decision.mistake =
+                    held.or(Box::pin(diagnosis::find_single_copy(reconciler, &info.config)).await);
             }
-            match advance_stream(reconciler, site, (target, config), (&mut *found, status)).await {
-                Err(problem) => {
-                    let configs = (config.as_ref(), stream_of(found.as_ref()).map(|info| &info.config));
-                    Err(Box::pin(diagnosis::explain_refusal(reconciler, &site.js, configs, problem)).await)
-                }
-                decision => decision,
-            }
+            Ok(decision)
         }
         Desired::Consumer(consumer) => {
             check_level(level::consumer_level(&consumer.config), account.api.level)?;
@@ -202,26 +202,63 @@ async fn compare<K: Asset>(
                 let text = format!("waiting for stream `{}` to be created", target.stream);
                 Problem::transient(Reason::StreamNotFound, text)
             })?;
-            let mark = reconciler.mark().await?;
-            let owner = mark.and_then(|mark| mark.uid_here(&stream.config.metadata));
-            if let Some(uid) = owner {
-                status.set_stream_owner(uid);
-            }
-            if !reconciler.read_only.any() {
-                Box::pin(displacement::prepare_consumer(
-                    reconciler,
-                    site,
-                    (target, &consumer.config),
-                    (stream, owner),
-                ))
-                .await?;
-            }
             *found = fetch(target).await?;
-            let completed = consumer.complete(&stream.config, &account.limits)?;
-            let goal = ConsumerGoal { asked: consumer, completed: &completed, stream: &stream.config };
-            advance_consumer(reconciler, site, (target, &goal), (found, status)).await
+            let hash = consumer_hash(consumer);
+            let Desired::Consumer(asked) = wanted(reconciler.object, found.as_ref(), status)? else {
+                unreachable!("a kind is a stream or a consumer")
+            };
+            let completed = asked.complete(&stream.config, &account.limits)?;
+            let goal = ConsumerGoal { asked: &asked, completed: &completed, stream: &stream.config };
+            advance_consumer(reconciler, site, (target, &goal, &hash), (found, status)).await
         }
     }
+}
+
+/// The spec, in which omitted settings have the server's values, or else the last known ones.
+fn wanted<K: Asset>(object: &K, found: Option<&Found>, status: &mut K::Status) -> Result<Desired, Problem> {
+    status.set_config(match found {
+        Some(found) => found.config(),
+        None if status.managed() => status.config(),
+        // Any known values are those of another resource's stream.
+        None => EffectiveConfig::default(),
+    });
+    Ok(object.desired(status.config())?)
+}
+
+fn wanted_stream<K: Asset>(
+    object: &K,
+    found: Option<&Found>,
+    status: &mut K::Status,
+) -> Result<StreamConfig, Problem> {
+    match wanted(object, found, status)? {
+        Desired::Stream(config) => Ok(*config),
+        Desired::Consumer(_) => unreachable!("a kind is a stream or a consumer"),
+    }
+}
+
+/// The fewest and the most replicas of a new stream whose spec omits them. Unless the number of suitable servers is
+/// known, the servers' answers decide.
+async fn default_replicas<K: Asset>(
+    reconciler: &Reconciler<'_, K>,
+    site: &Site<'_>,
+    config: &StreamConfig,
+) -> Result<(i64, i64), Problem> {
+    if config.persist_mode == PersistMode::Async {
+        return Ok((1, 1));
+    }
+    let server = site.shared.server().await?;
+    if config.placement.is_some() || site.shared.answering(&server).is_none() {
+        return Ok((1, DEFAULT_REPLICAS_MAX));
+    }
+    Ok(match reconciler.state.cluster_of(&reconciler.key).await {
+        // Servers that have yet to join count too.
+        Some(cluster) => {
+            let count = i64::from(cluster.spec.replicas).clamp(1, DEFAULT_REPLICAS_MAX);
+            (count, count)
+        }
+        None if server.cluster.is_empty() => (1, 1),
+        None => (1, DEFAULT_REPLICAS_MAX),
+    })
 }
 
 /// Fails while a restore wants a stream that is missing, before that counts as a loss or the stream is created.
@@ -254,30 +291,58 @@ async fn await_restore<K: Asset>(
     restores::check_not_omitted(reconciler.object, &place, &target.stream)
 }
 
+/// The wanted configuration of a stream, the step towards it, and the most replicas with which it is created.
+async fn plan_stream<K: Asset>(
+    reconciler: &Reconciler<'_, K>,
+    site: &Site<'_>,
+    hash: &str,
+    (found, status): (Option<&Found>, &mut K::Status),
+) -> Result<(StreamConfig, Plan<StreamConfig>, i64), Problem> {
+    let mut config = wanted_stream(reconciler.object, found, status)?;
+    let mut replicas_max = config.num_replicas;
+    if !reconciler.object.has_replicas() && status.config().replicas.is_none() {
+        (config.num_replicas, replicas_max) = Box::pin(default_replicas(reconciler, site, &config)).await?;
+    }
+    let plan = plan::stream(&config, stream_of(found), &reconciler.rules(status, hash, found).await?);
+    Ok((config, plan, replicas_max))
+}
+
 /// Plans and applies one step for a stream, then checks whether the response leaves anything to do.
 async fn advance_stream<K: Asset>(
     reconciler: &Reconciler<'_, K>,
     site: &Site<'_>,
-    (target, config): (&Target, &StreamConfig),
+    (target, hash): (&Target, &str),
     (found, status): (&mut Option<Found>, &mut K::Status),
 ) -> Result<Decision, Problem> {
-    let hash = hash(config);
-    let decide = |found: Option<&Found>, rules: &Rules| plan::stream(config, stream_of(found), rules);
-    let rules = reconciler.rules(status, &hash, found.as_ref()).await?;
-    let mut plan = decide(found.as_ref(), &rules);
-    if let Some(present) =
-        stream_of(found.as_ref()).filter(|_| plan.step == Step::Recreate && !reconciler.read_only.any())
-    {
-        reconciler.confirm().await?;
-        Box::pin(recreation::check_stream(&site.js, &present.config, config, &reconciler.uid)).await?;
-        // An empty stream may have received messages during the check.
-        *found = target.fetch(&site.js).await?;
-        plan = decide(found.as_ref(), &rules);
-    }
-    let mut decision =
-        apply::stream(reconciler, site, (target, plan), (&mut *found, &mut *status), &hash).await?;
+    let (mut config, mut plan, mut replicas_max) =
+        plan_stream(reconciler, site, hash, (found.as_ref(), status)).await?;
+    let result = async {
+        let is_recreated = plan.step == Step::Recreate;
+        let is_outdated = is_recreated || matches!(plan.step, Step::Update(_)) && !reconciler.bypass_cache;
+        if let Some(present) =
+            stream_of(found.as_ref()).filter(|_| is_outdated && !reconciler.read_only.any())
+        {
+            if is_recreated {
+                reconciler.confirm().await?;
+                Box::pin(recreation::check_stream(&site.js, &present.config, &config, &reconciler.uid))
+                    .await?;
+            }
+            // An empty stream may have received messages, and an omitted setting must not get a cached value.
+            *found = target.fetch(&site.js).await?;
+            (config, plan, replicas_max) =
+                plan_stream(reconciler, site, hash, (found.as_ref(), status)).await?;
+        }
+        apply::stream(reconciler, site, (target, plan, replicas_max), (&mut *found, &mut *status), hash).await
+    };
+    let mut decision = match result.await {
+        Ok(decision) => decision,
+        Err(problem) => {
+            let configs = (&config, stream_of(found.as_ref()).map(|info| &info.config));
+            return Err(Box::pin(diagnosis::explain_refusal(reconciler, &site.js, configs, problem)).await);
+        }
+    };
     if decision.applied.is_some() && found.is_some() {
-        decision.settle(&decide(found.as_ref(), &reconciler.rules(status, &hash, found.as_ref()).await?));
+        decision.settle(&plan_stream(reconciler, site, hash, (found.as_ref(), status)).await?.1);
     }
     Ok(decision)
 }
@@ -322,11 +387,10 @@ impl ConsumerGoal<'_> {
 async fn advance_consumer<K: Asset>(
     reconciler: &Reconciler<'_, K>,
     site: &Site<'_>,
-    (target, goal): (&Target, &ConsumerGoal<'_>),
+    (target, goal, hash): (&Target, &ConsumerGoal<'_>, &str),
     (found, status): (&mut Option<Found>, &mut K::Status),
 ) -> Result<Decision, Problem> {
-    let hash = consumer_hash(goal.asked);
-    let rules = reconciler.rules(status, &hash, found.as_ref()).await?;
+    let rules = reconciler.rules(status, hash, found.as_ref()).await?;
     check_kept(&rules.kept)?;
     let mut facts = goal.facts(found.as_ref(), status.resume_at(), reconciler.now);
     let mut plan = plan::consumer(&facts, &rules);
@@ -343,9 +407,9 @@ async fn advance_consumer<K: Asset>(
         None => None,
     };
     let mut decision =
-        apply::consumer(reconciler, site, (target, plan, resume), (&mut *found, &mut *status), &hash).await?;
+        apply::consumer(reconciler, site, (target, plan, resume), (&mut *found, &mut *status), hash).await?;
     if decision.applied.is_some() && found.is_some() {
-        let rules = reconciler.rules(status, &hash, found.as_ref()).await?;
+        let rules = reconciler.rules(status, hash, found.as_ref()).await?;
         check_kept(&rules.kept)?;
         let facts = goal.facts(found.as_ref(), status.resume_at(), reconciler.now);
         decision.settle(&plan::consumer(&facts, &rules));

@@ -1,6 +1,6 @@
 //! The state of one reconcile of a stream, consumer or bucket, and its access to Kubernetes.
 //!
-//! A new resource costs three API server writes: finalizer, status and event. During a bulk apply, a new
+//! A new resource costs a status write, an event, and a finalizer if it deletes its data. During a bulk apply, a new
 //! Consumer waits up to about a minute for its namespace's Streams, and starts once its stream is created.
 
 use std::sync::Arc;
@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use api::jetstream::account::AccountStats;
 use crd::conditions::{ConditionType, Finding, Reason};
 use crd::jetstream::FIELD_MANAGER;
-use crd::jetstream::options::{DeletionProtection, DriftPolicy, Mode};
+use crd::jetstream::options::{DeletionProtection, DriftPolicy};
+use crd::jetstream::status::Retained;
 use crd::{annotation, conditions};
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -27,7 +28,6 @@ use super::plan::Rules;
 use super::pool::Shared;
 use super::report::{self, Decision, Outcome, ReadOnly};
 use super::state::{State, label};
-use super::tombstones::{self, Origin};
 use crate::connection::dependency::Dependency;
 use crate::connection::problem::Problem;
 use crate::connection::resolver::Key;
@@ -138,14 +138,12 @@ impl<K: Asset> Reconciler<'_, K> {
         if !self.state.context.settings.owner_mark {
             return Ok(None);
         }
-        let own = Origin { name: &self.key.name, uid: &self.uid };
-        let Origin { name, uid } = tombstones::origin(self.object).unwrap_or(own);
         Ok(Some(Mark {
-            cluster: self.state.cluster_id().await?.to_owned(),
+            cluster: self.state.context.cluster_id().await?.to_owned(),
             namespace: self.key.namespace.clone(),
             kind: K::KIND,
-            name: name.to_owned(),
-            uid: uid.to_owned(),
+            name: self.key.name.clone(),
+            uid: self.uid.clone(),
         }))
     }
 
@@ -351,7 +349,8 @@ impl<K: Asset> Reconciler<'_, K> {
         let important = before.report() != status.report()
             || before.existed() != status.existed()
             || before.resume_at() != status.resume_at()
-            || before.stream_owner() != status.stream_owner();
+            || before.config() != status.config()
+            || !Retained::have_same_names(before.retained(), status.retained());
         if !important
             && !self.state.may_write_numbers(
                 before.consumers() != status.consumers() || before.leader() != status.leader(),
@@ -391,17 +390,17 @@ impl<K: Asset> Reconciler<'_, K> {
                 }
                 tracing::debug!(object = name, %problem, "reconcile ended early");
                 Action::requeue(match problem {
-                    Problem::Stalled { .. } => STALLED_PAUSE,
+                    // No trigger follows the removal of a stream or consumer without a resource that was in the way.
+                    Problem::Stalled { reason, .. } if *reason != Reason::Refused => STALLED_PAUSE,
                     _ => waiting(self.state.context.backoff(&name)),
                 })
             }
         }
     }
 
-    /// Whether the resource has `mode: Observe`.
-    #[must_use]
-    pub fn is_observe_only(&self) -> bool {
-        self.object.options().mode == Mode::Observe
+    /// Whether deleting the resource deletes its stream or consumer.
+    pub(super) fn deletes_data(&self) -> bool {
+        self.object.options().deletes_data(self.state.context.settings.default_deletion_policy)
     }
 }
 

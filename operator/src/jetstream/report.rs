@@ -177,7 +177,11 @@ pub fn findings(
     holds: ReadOnly,
     was_paused: bool,
 ) -> Vec<Finding> {
-    let (mut ready, healthy) = (ready(result, found), healthy(result, found, account));
+    let (mut ready, mut healthy) = (ready(result, found), healthy(result, found, account));
+    // A consumer without a resource may be what fills the stream.
+    if let (Reason::StreamFull, Ok(Decision { mistake: Some(mistake), .. })) = (healthy.reason, result) {
+        healthy.message = format!("{}; {mistake}", healthy.message);
+    }
     if ready.status == ConditionStatus::True
         && matches!(healthy.reason, Reason::StreamFull | Reason::ConsumerBlocked | Reason::NoLeader)
     {

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crd::NatsCluster;
+use crd::conditions::Reason;
 use crd::jetstream::options::AssetOptions;
 use crd::jetstream::{Consumer, Stream};
-use k8s_openapi::api::core::v1::{Namespace, ObjectReference};
+use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::jiff::Timestamp;
 use kube::runtime::events::{Event, Recorder, Reporter};
 use kube::{Api, ResourceExt};
@@ -17,14 +18,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
-use tokio::sync::{OnceCell, mpsc};
+use tokio::sync::mpsc;
 
 use super::asset::Asset;
 use super::compare::Change;
 use super::declarations::Declarations;
 use super::index::{Index, ObjectKey};
 use super::pool::{Notification, Pool};
-use super::tombstones::{Displacement, Tombstone, Tombstones};
 use super::volume_losses::VolumeLosses;
 use crate::connection::dependency::Dependency;
 use crate::connection::problem::Problem;
@@ -67,7 +67,6 @@ pub struct Memory {
     pub kept_for: String,
     /// When another resource last asked for the stream or consumer of this deleted one.
     pub claimed: Option<Timestamp>,
-    pub(super) displacement: Option<Displacement>,
     /// Another field manager that wrote the status.
     other: Option<String>,
 }
@@ -106,13 +105,11 @@ pub struct State {
     pub(super) volume_losses: VolumeLosses,
     /// The names that live resources declare.
     pub(super) declarations: Declarations,
-    pub(super) tombstones: Tombstones,
     recorder: Recorder,
     resolved: Mutex<HashMap<[u8; 32], (Instant, Connection)>>,
     memories: Mutex<HashMap<String, Memory>>,
     wakers: Mutex<Vec<Waker>>,
     dependants: Mutex<Vec<Dependants>>,
-    cluster_id: OnceCell<String>,
     numbers: Mutex<(Instant, f64)>,
     entered: Mutex<HashMap<Place, Places>>,
     /// By UID, the resources whose status another controller has written.
@@ -263,12 +260,10 @@ impl State {
             index,
             volume_losses: VolumeLosses::default(),
             declarations: Declarations::default(),
-            tombstones: Tombstones::default(),
             resolved: Mutex::default(),
             memories: Mutex::default(),
             wakers: Mutex::default(),
             dependants: Mutex::default(),
-            cluster_id: OnceCell::new(),
             numbers: Mutex::new((Instant::now(), NUMBERS_AT_ONCE)),
             entered: Mutex::default(),
             disturbed: Mutex::default(),
@@ -309,14 +304,6 @@ impl State {
                 let _ = waker.sender.try_send(object);
             }
         }
-    }
-
-    /// Ends a tombstone's wait for a successor.
-    pub(super) fn displace(&self, tombstone: &Tombstone, by: Displacement) {
-        self.remember(&tombstone.uid, |memory| {
-            (memory.claimed, memory.displacement) = (Some(Timestamp::now()), Some(by))
-        });
-        self.wake([tombstone.key.clone()]);
     }
 
     /// Handles the change of a dependency.
@@ -457,13 +444,14 @@ impl State {
     /// Forgets a deleted resource that has a successor of the same name.
     pub fn forget_status(&self, uid: &str) {
         self.memories.lock().remove(uid);
+        self.context.owners.remove(uid);
     }
 
     /// Forgets an object that is gone.
     pub fn forget(&self, object: &ObjectKey, uid: &str) {
-        self.memories.lock().remove(uid);
+        self.forget_status(uid);
+        self.wake(self.index.neighbours(object));
         self.index.forget(object);
-        self.wake(self.tombstones.forget(object));
         let place = (object.kind, object.namespace.clone());
         let mut entered = self.entered.lock();
         if let Some(places) = entered.get_mut(&place) {
@@ -472,8 +460,9 @@ impl State {
         }
         drop(entered);
         self.context.succeeded(&label(object));
-        let _ =
-            self.context.metrics.ready.remove_label_values(&[object.kind, &object.namespace, &object.name]);
+        let labels = [object.kind, &object.namespace, &object.name];
+        let _ = self.context.metrics.ready.remove_label_values(&labels);
+        self.context.metrics.set_retained(labels, &[]);
     }
 
     /// Whether the rate limit allows a status write that changes only counters. Half of the burst is reserved for
@@ -494,29 +483,6 @@ impl State {
         true
     }
 
-    /// The Kubernetes cluster's id: the uid of a permanent namespace, or of the operator's own if that one cannot be
-    /// read.
-    ///
-    /// # Errors
-    /// When the API server does not answer.
-    pub async fn cluster_id(&self) -> Result<&str, Problem> {
-        let settings = &self.context.settings;
-        if let Some(id) = &settings.cluster_id {
-            return Ok(id);
-        }
-        let id = self.cluster_id.get_or_try_init(async || {
-            let namespaces: Api<Namespace> = Api::all(self.context.client.clone());
-            let found = match namespaces.get("kube-system").await {
-                Err(kube::Error::Api(status)) if status.code == 403 => {
-                    namespaces.get(&settings.pod_namespace).await
-                }
-                other => other,
-            };
-            Ok::<_, Problem>(found?.metadata.uid.unwrap_or_default())
-        });
-        Ok(id.await?)
-    }
-
     /// Reads the NatsCluster that a resource connects to, if there is one. Logs a failure.
     pub async fn cluster_of(&self, object: &ObjectKey) -> Option<NatsCluster> {
         let dependency = self.index.cluster_of(object)?;
@@ -526,6 +492,23 @@ impl State {
             tracing::warn!(object = label(object), error = describe(&error), "cannot read the NatsCluster");
             None
         })
+    }
+
+    /// Replaces a failure to reach JetStream with its cause, if the resource's NatsCluster has none.
+    pub async fn explain(&self, object: &ObjectKey, problem: Problem) -> Problem {
+        if !problem.is_unreachable()
+            && !matches!(problem.reason(), Reason::NatsError | Reason::ClusterNotReady)
+        {
+            return problem;
+        }
+        // A linked cluster may use the JetStream of another.
+        match self.cluster_of(object).await.filter(|it| it.jetstream().is_none() && !it.spec.is_linked()) {
+            Some(cluster) => Problem::stalled(
+                Reason::NotEnabled,
+                format!("NatsCluster `{}` has no JetStream: set spec.jetstream there", cluster.name_any()),
+            ),
+            None => problem,
+        }
     }
 
     /// Publishes an event, and logs a failure.

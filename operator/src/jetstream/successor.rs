@@ -15,10 +15,8 @@ use super::declarations::Declaration;
 use super::index::ObjectKey;
 use super::reconciler::Reconciler;
 use super::state::State;
-use super::tombstones;
 use crate::connection::dependency::Dependency;
 use crate::connection::problem::Problem;
-use crate::kubernetes::renames;
 
 /// How long a candidate's servers can delay a deletion.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,20 +38,12 @@ pub(super) async fn find<K: Asset>(
     found: &Found,
 ) -> Result<Option<Successor>, Problem> {
     let state = reconciler.state;
-    let deadline = renames::successor_deadline(&state.context.settings, reconciler.object);
-    // A successor may have been applied just before it claimed the stream, or just before the deadline.
-    let since = deadline.filter(|at| *at <= reconciler.now).max(state.memory(&reconciler.uid).claimed);
+    // A successor may have been applied just before it claimed the stream.
+    let since = state.memory(&reconciler.uid).claimed;
     let mut candidates = state.declarations.of(&state.context, target, (&reconciler.uid, since)).await?;
     let is_ours = reconciler.mark().await?.is_some_and(|mark| owner(found) == Some(&mark.to_string()));
-    let origin = tombstones::origin(reconciler.object)
-        .map(|origin| ObjectKey { name: origin.name.to_owned(), ..reconciler.key.clone() });
-    let default = state.context.settings.default_deletion_policy;
-    candidates.retain(|candidate| match Some(&candidate.key) == origin.as_ref() {
-        // A new resource of the same name starts empty, unless it retains or protects its data.
-        true => candidate.is_managed || candidate.options.keeps_data(default),
-        // A Ready resource has a stream of its own, if this one is marked as ours.
-        false => !(is_ours && candidate.is_ready),
-    });
+    // A Ready resource has a stream of its own, if this one is marked as ours.
+    candidates.retain(|candidate| !(is_ours && candidate.is_ready));
     if candidates.is_empty() {
         return Ok(None);
     }

@@ -147,33 +147,6 @@ impl Writer {
         Ok(self.api(namespace).create(&parameters, object).await?)
     }
 
-    /// Creates an object from its JSON, or returns the one that has its name.
-    pub async fn get_or_create<K: Object>(
-        &self,
-        namespace: &str,
-        object: &DynamicObject,
-    ) -> Result<K, Error> {
-        self.checkpoint()?;
-        let parameters =
-            PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
-        let api = Api::namespaced_with(self.client.clone(), namespace, &ApiResource::erase::<K>(&()));
-        match api.create(&parameters, object).await {
-            Err(kube::Error::Api(status)) if status.code == 409 => {
-                Ok(self.api(namespace).get(&object.name_any()).await?)
-            }
-            created => Ok(serde_json::from_value(json!(created?)).map_err(kube::Error::SerdeError)?),
-        }
-    }
-
-    /// Deletes this object, never a successor of the same name.
-    pub async fn delete_exactly<K: Object>(&self, object: &K) -> Result<(), Error> {
-        self.checkpoint()?;
-        let preconditions = Some(Preconditions { uid: object.uid(), resource_version: None });
-        let parameters = DeleteParams { preconditions, ..DeleteParams::default() };
-        let api = self.api::<K>(&object.namespace().unwrap_or_default());
-        ignore_absence(api.delete(&object.name_any(), &parameters).await)
-    }
-
     /// Patches the operator's APIService.
     pub async fn api_service(&self, name: &str, change: &serde_json::Value) -> Result<(), Error> {
         self.checkpoint()?;

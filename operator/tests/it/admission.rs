@@ -38,7 +38,7 @@ async fn all_refused<K: Asset>(world: &World, base: Value, cases: &[(Value, &str
         let names = ["clusterRef", "accountRef"];
         if !names.iter().any(|name| changes.get(name).is_some()) {
             let object: K = serde_json::from_value(json!({ "metadata": {}, "spec": spec })).unwrap();
-            let refused = match object.desired() {
+            let refused = match object.desired(Default::default()) {
                 Err(_) => true,
                 // Its stream has to be known for the rest.
                 Ok(operator::jetstream::desired::Desired::Consumer(consumer)) => {
@@ -71,7 +71,7 @@ async fn wrong_specs(world: &World) {
             (json!({ "denyPurge": true, "allowRollup": true }), "which denyPurge forbids"),
             (json!({ "allowMsgCounter": true, "discard": "new" }), "allowMsgCounter needs"),
             (json!({ "allowMsgSchedules": true, "discard": "new" }), "allowMsgSchedules needs"),
-            (json!({ "persistMode": "async" }), "persistMode: async needs"),
+            (json!({ "persistMode": "async", "replicas": 3 }), "persistMode: async needs"),
         ],
     )
     .await;

@@ -89,14 +89,15 @@ async fn health_follows_creation_data_loss_pause_and_hibernation() {
 
 #[tokio::test]
 async fn a_renamed_resource_is_healthy_so_that_the_old_one_is_pruned_and_a_duplicate_is_not() {
-    let (world, _broker) = crate::jetstream::world().await;
+    let (mut world, _broker, _) = crate::jetstream::shipped_world().await;
     let spec = crate::jetstream::stream("s", json!({}));
     apply::<Stream>(&world, "old", spec.clone()).await.unwrap();
     until_health::<Stream>(&world, "old", "Healthy").await;
-    let tracked = json!({ "argocd.argoproj.io/tracking-id": "shop" });
-    apply_with::<Stream>(&world, "new", spec.clone(), tracked).await.unwrap();
+    apply::<Stream>(&world, "new", spec).await.unwrap();
     let waiting: Stream = until_says(&world, "new", ("Ready", "False", "AwaitingHandover")).await;
     assert_eq!(health(&waiting), "Healthy");
-    apply::<Stream>(&world, "duplicate", spec).await.unwrap();
-    until_health::<Stream>(&world, "duplicate", "Degraded").await;
+    // An operator whose wait for the rest of the deployment has ended.
+    world.stop_operator().await;
+    world.start_operator().await;
+    until_health::<Stream>(&world, "new", "Degraded").await;
 }

@@ -5,7 +5,7 @@ use ::crd::{NatsUser, conditions};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::jetstream::{consumer, stream, until_gone, until_ready};
+use crate::jetstream::{consumer, messages, shipped_world, stream, until_ready};
 use crate::replication::{assert_message_is_kept, publish, servers};
 use crate::support::shell::Shell;
 use crate::support::tools::helm4;
@@ -59,7 +59,7 @@ async fn helm_waits_until_resources_are_ready_and_a_rename_and_its_rollback_succ
     let failure = helm(&upgrade("first"), 3).await.unwrap_err();
     assert!(failure.contains("deadline"), "{failure}");
 
-    world.start_operator().await;
+    world.start_shipped_operator().await;
     let deploy = async |command: &str, name| {
         helm(command, PATIENCE.as_secs()).await.unwrap();
         let stream = world.api::<Stream>().get(name).await.unwrap().status.unwrap();
@@ -81,8 +81,7 @@ fn stream_chart() -> TempDir {
     std::fs::write(folder.path().join("Chart.yaml"), "apiVersion: v2\nname: shop\nversion: 1.0.0\n").unwrap();
     std::fs::create_dir(folder.path().join("templates")).unwrap();
     let name = "{{ .Values.stream }}";
-    let fields =
-        json!({ "subjects": ["orders"], "retention": "interest", "deletionPolicy": "{{ .Values.policy }}" });
+    let fields = json!({ "subjects": ["orders"], "retention": "interest" });
     for (kind, spec) in [("Stream", stream(name, fields)), ("Consumer", consumer(name, "c", json!({})))] {
         let version = "jetstream.nats.io/v1beta2";
         let object =
@@ -95,41 +94,36 @@ fn stream_chart() -> TempDir {
 }
 
 #[tokio::test]
-async fn a_rollback_or_reinstall_returns_the_resources_and_a_replacement_gets_the_subjects() {
+async fn a_rollback_or_reinstall_keeps_unread_messages_even_while_the_operator_is_down() {
     let Some(program) = helm4() else { return };
-    for policy in ["Retain", "Delete"] {
-        let (world, broker) = crate::jetstream::world().await;
-        let (shell, chart, person) =
-            (Shell::new(&apiserver::kubeconfig()), stream_chart(), broker.person("a"));
-        let helm = async |command: &str| {
-            let options = format!("--namespace {} --wait --timeout {}s", world.namespace, PATIENCE.as_secs());
-            shell.run(&program, &format!("{command} {options}"), "").await.unwrap();
-        };
-        let upgrade = |name| {
-            let values = format!("--set policy={policy} --set stream={name}");
-            format!("upgrade --install shop {} --disable-openapi-validation {values}", chart.path().display())
-        };
-        let messages = async |name| person.js().stream(name).await.unwrap().unwrap().state.messages;
-        helm(&upgrade("first")).await;
-        for (number, [removal, restoration]) in
-            [[upgrade(""), "rollback shop".to_owned()], ["uninstall shop".to_owned(), upgrade("first")]]
-                .into_iter()
-                .enumerate()
-        {
-            person.publish("orders").await;
-            helm(&removal).await;
-            // An upgrade does not wait for its deletions, and a rollback would not recreate a terminating resource.
-            until_gone::<Stream>(&world, "first").await;
-            until_gone::<Consumer>(&world, "first").await;
-            helm(&restoration).await;
-            until_ready::<Stream>(&world, "first").await;
-            until_ready::<Consumer>(&world, "first").await;
-            assert_eq!(messages("first").await, if policy == "Retain" { number as u64 + 1 } else { 0 });
-        }
-        if policy == "Delete" {
-            helm(&upgrade("second")).await;
-            person.publish("orders").await;
-            assert_eq!((messages("first").await, messages("second").await), (0, 1));
-        }
+    let (mut world, broker, _) = shipped_world().await;
+    let (shell, chart, person) = (Shell::new(&apiserver::kubeconfig()), stream_chart(), broker.person("a"));
+    let namespace = world.namespace.clone();
+    let helm = async |command: &str| {
+        shell.run(&program, &format!("{command} --namespace {namespace}"), "").await.unwrap()
+    };
+    let upgrade = |name| {
+        format!(
+            "upgrade --install shop {} --disable-openapi-validation --set stream={name}",
+            chart.path().display()
+        )
+    };
+    helm(&upgrade("first")).await;
+    let rollback = || "rollback shop".to_owned();
+    let rounds = [
+        [upgrade(""), rollback()],
+        [upgrade("second"), rollback()],
+        ["uninstall shop".to_owned(), upgrade("first")],
+    ];
+    for (number, [removal, restoration]) in (1..).zip(rounds) {
+        until_ready::<Consumer>(&world, "first").await;
+        person.publish("orders").await;
+        world.stop_operator().await;
+        helm(&removal).await;
+        helm(&restoration).await;
+        world.start_shipped_operator().await;
+        until_ready::<Stream>(&world, "first").await;
+        until_ready::<Consumer>(&world, "first").await;
+        assert_eq!(messages(&person, "first").await, Some(number), "{removal}");
     }
 }

@@ -165,7 +165,7 @@ async fn an_autoscaler_without_a_target_follows_the_consumers_deadline() {
 fn protected_queue() -> Value {
     json!({
         "clusterRef": { "name": "demo" }, "name": "ORDERS", "subjects": ["ORDERS"], "retention": "workqueue",
-        "deletionProtection": "NonEmpty", "updateStrategy": "Recreate",
+        "storage": "memory", "deletionProtection": "NonEmpty", "updateStrategy": "Recreate",
     })
 }
 

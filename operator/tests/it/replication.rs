@@ -275,7 +275,7 @@ async fn streams_that_precede_their_cluster_are_spread_over_all_its_servers() {
     let world = World::with_servers().await;
     let names = ["a", "b", "c"];
     for name in names {
-        let spec = json!({ "clusterRef": { "name": "demo" }, "name": name, "storage": "file" });
+        let spec = json!({ "clusterRef": { "name": "demo" }, "name": name, "replicas": 1 });
         apply::<Stream>(&world, name, spec).await.unwrap();
     }
     // A failed first reconcile must not end the creation.

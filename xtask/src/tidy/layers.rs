@@ -43,11 +43,12 @@ const OPERATOR_LAYERS: &[&[&str]] = &[
     &["config_history", "digest", "error", "lag", "listener", "restore", "settings"],
     &["credentials", "objects", "x509"],
     &["kubernetes", "metrics", "nats"],
-    &["live", "telemetry"],
+    &["live", "owners", "telemetry"],
     &["connection"],
     &["sources"],
     &["context"],
     &["events", "undecodable"],
+    &["retained"],
     &["autoscaler", "backup", "cluster", "external_metrics", "jetstream", "uninstall"],
     &["convert"],
 ];
@@ -55,7 +56,7 @@ const OPERATOR_LAYERS: &[&[&str]] = &[
 /// The layers of the NatsCluster controller, lowest first. No area can see the summary conditions or the status.
 const CLUSTER_LAYERS: &[&[&str]] = &[
     &["defaults", "observed", "refusals"],
-    &["backup", "links", "membership", "pki", "rollout", "storage"],
+    &["backup", "inventory", "links", "membership", "pki", "rollout", "storage"],
     &["config", "workload"],
     &["rebalance", "tenancy"],
     &["outcome"],

@@ -59,7 +59,8 @@ pub struct KeyValueSpec {
     /// Maximum size of a value in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_value_size: Option<i64>,
-    /// Number of revisions kept per key, from 1 to 64. Defaults to 1.
+    /// Number of revisions kept per key, from 1 to 64. If omitted, a new bucket keeps one, and an existing one keeps
+    /// its setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<i64>,
     /// Maximum age of a value. Unlimited if omitted.
@@ -74,13 +75,14 @@ pub struct KeyValueSpec {
     /// Maximum size of the bucket, in bytes or as a quantity such as 10Gi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_bytes: Option<Size>,
-    /// Storage type: file (the default) or memory.
+    /// Storage type: file or memory. If omitted, a new bucket is in files, and an existing one keeps its type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<Storage>,
-    /// Number of replicas, from 1 to 5. Can be changed in place.
-    #[serde(default = "one")]
+    /// Number of replicas, from 1 to 5. Can be changed in place. If omitted, a new bucket gets one for each server, up to
+    /// three, and an existing one keeps its number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 5))]
-    pub replicas: i64,
+    pub replicas: Option<i64>,
     /// Constraints on the servers that hold the replicas. Changing them moves the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub placement: Option<Placement>,
@@ -156,13 +158,14 @@ pub struct ObjectStoreSpec {
     /// Maximum size of the bucket, in bytes or as a quantity such as 10Gi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_bytes: Option<Size>,
-    /// Storage type: file (the default) or memory.
+    /// Storage type: file or memory. If omitted, a new bucket is in files, and an existing one keeps its type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<Storage>,
-    /// Number of replicas, from 1 to 5. Can be changed in place.
-    #[serde(default = "one")]
+    /// Number of replicas, from 1 to 5. Can be changed in place. If omitted, a new bucket gets one for each server, up to
+    /// three, and an existing one keeps its number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 5))]
-    pub replicas: i64,
+    pub replicas: Option<i64>,
     /// Constraints on the servers that hold the replicas. Changing them moves the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub placement: Option<Placement>,
@@ -175,8 +178,4 @@ pub struct ObjectStoreSpec {
     /// Connection settings and management policies.
     #[serde(flatten)]
     pub options: AssetOptions,
-}
-
-const fn one() -> i64 {
-    1
 }

@@ -46,7 +46,7 @@ use super::status::ConsumerStatus;
     printcolumn(
         name = "Ack Policy",
         type_ = "string",
-        json_path = ".spec.ackPolicy",
+        json_path = ".status.config.ackPolicy",
         description = "The ack policy."
     ),
     printcolumn(name = "Pending", type_ = "integer", json_path = ".status.state.pending"),
@@ -97,9 +97,10 @@ pub struct ConsumerSpec {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub deliver_group: String,
     /// How messages are acknowledged: none, all (an ack covers earlier messages), explicit (each message) or
-    /// flow_control. flowControl is an alias of flow_control.
-    #[serde(default)]
-    pub ack_policy: AckPolicy,
+    /// flow_control. flowControl is an alias of flow_control. If omitted, a new consumer has explicit, and an existing one
+    /// keeps its policy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ack_policy: Option<AckPolicy>,
     /// How long to wait for an ack before redelivering. The default of 1ns, inherited from NACK, means 30s.
     #[serde(default = "unset_ack_wait")]
     pub ack_wait: Span,
@@ -223,12 +224,13 @@ pub enum DeliverPolicy {
     LastPerSubject,
 }
 
-/// How messages are acknowledged.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// How messages are acknowledged: none, all (an ack covers earlier messages), explicit (each message) or
+/// flow_control. flowControl is an alias of flow_control. If omitted, a new consumer has explicit, and an existing one
+/// keeps its policy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum AckPolicy {
     /// Not at all.
-    #[default]
     None,
     /// With all before.
     All,
@@ -282,7 +284,7 @@ impl Default for ConsumerSpec {
             opt_start_time: String::new(),
             deliver_subject: String::new(),
             deliver_group: String::new(),
-            ack_policy: AckPolicy::default(),
+            ack_policy: None,
             ack_wait: unset_ack_wait(),
             max_deliver: None,
             backoff: Vec::new(),

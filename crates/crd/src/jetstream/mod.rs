@@ -1,7 +1,7 @@
 //! The kinds of the group `jetstream.nats.io`: streams, consumers, buckets, and how to connect.
 //!
-//! Group, names, defaults and finalizers are those that manifests of these kinds have had for years, so that they apply
-//! unchanged; what is ours beside them may always be left out. A stored object must stay readable and deletable
+//! Group, names and finalizers are NACK's, so that its manifests apply unchanged. So are the defaults, except for the
+//! fields of [`status::EffectiveConfig`]. Myelin's own fields are optional. A stored object must stay readable and deletable
 //! whatever is in it: no field is required, and rules compare an object with its former self only. What a spec lacks is
 //! said in its status.
 

@@ -65,11 +65,12 @@ pub struct AssetOptions {
     /// Never updates the stream or consumer after creating it.
     #[serde(default)]
     pub prevent_update: bool,
-    /// Delete or Retain the stream or consumer when this resource is deleted. Defaults to the chart value
-    /// defaults.deletionPolicy, but a consumer without it stays with a retained stream. preventDelete forces Retain.
+    /// Retain or Delete the stream or consumer when this resource is deleted. Defaults to the chart value
+    /// defaults.deletionPolicy, which is Retain. preventDelete forces Retain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deletion_policy: Option<DeletionPolicy>,
-    /// NonEmpty blocks deletion while a stream has messages or a consumer has pending messages.
+    /// NonEmpty blocks deletionPolicy Delete and updateStrategy Recreate while a stream has messages or a consumer has
+    /// pending messages.
     #[serde(default)]
     pub deletion_protection: DeletionProtection,
     /// Whether to take over an existing, unmanaged stream or consumer of this name: Adopt, IfMatching (only
@@ -179,13 +180,13 @@ macro_rules! choice {
 }
 
 choice! {
-    /// Delete or Retain the stream or consumer when this resource is deleted. Defaults to the chart value
-    /// defaults.deletionPolicy, but a consumer without it stays with a retained stream. preventDelete forces Retain.
+    /// Retain or Delete the stream or consumer when this resource is deleted. Defaults to the chart value
+    /// defaults.deletionPolicy, which is Retain. preventDelete forces Retain.
     DeletionPolicy {
-        /// It is deleted.
-        Delete,
         /// It stays.
         Retain,
+        /// It is deleted.
+        Delete,
     }
 }
 
@@ -258,17 +259,16 @@ choice! {
 }
 
 impl AssetOptions {
-    /// What happens on the server when the object is deleted.
+    /// The policy that applies, with the installation's `default`.
     #[must_use]
     pub fn deletion(&self, default: DeletionPolicy) -> DeletionPolicy {
         if self.prevent_delete { DeletionPolicy::Retain } else { self.deletion_policy.unwrap_or(default) }
     }
 
-    /// Whether messages survive the object's deletion.
+    /// Whether deleting the resource deletes its stream or consumer. Only such a resource needs a finalizer.
     #[must_use]
-    pub fn keeps_data(&self, default: DeletionPolicy) -> bool {
-        self.deletion(default) == DeletionPolicy::Retain
-            || self.deletion_protection == DeletionProtection::NonEmpty
+    pub fn deletes_data(&self, default: DeletionPolicy) -> bool {
+        self.deletion(default) == DeletionPolicy::Delete && self.mode == Mode::Manage
     }
 
     /// What to do about changes by others.

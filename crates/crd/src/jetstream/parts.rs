@@ -4,14 +4,13 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Storage type: file or memory. Buckets default to file.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// Storage type: file or memory. If omitted, a new stream or bucket is in files, and an existing one keeps its type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Storage {
     /// On disk.
     File,
     /// In memory.
-    #[default]
     Memory,
 }
 

@@ -5,8 +5,14 @@ use kube::KubeSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
+use super::consumer::AckPolicy;
+use super::parts::Storage;
+use super::stream::Retention;
+
 /// Entries of a list in a status; the rest is left out.
 pub const LIST_MAX: usize = 32;
+/// Entries of `status.retained`.
+pub const RETAINED_MAX: usize = 100;
 
 /// Status fields common to all JetStream resources.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -76,6 +82,68 @@ pub struct Server {
     /// NATS cluster name.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cluster: String,
+}
+
+/// The server's values of the settings that a spec can omit without resetting them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct EffectiveConfig {
+    /// Storage type of a stream or bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub storage: Option<Storage>,
+    /// Number of replicas of a stream or bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replicas: Option<i64>,
+    /// Retention policy of a stream.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub retention: Option<Retention>,
+    /// Number of revisions per key of a key-value bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<i64>,
+    /// Ack policy of a consumer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub ack_policy: Option<AckPolicy>,
+}
+
+/// A stream or consumer whose resource was deleted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Retained {
+    /// Name of its account, if the operator knows it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub account: String,
+    /// Name of the stream.
+    #[serde(default)]
+    pub stream: String,
+    /// Name of the consumer. Absent for a stream.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub consumer: String,
+    /// Number of messages that the stream stores, or that the consumer has not finished.
+    #[serde(default)]
+    pub messages: i64,
+    /// What it holds or blocks.
+    #[serde(default)]
+    pub effect: String,
+    /// The command that removes it.
+    #[serde(default)]
+    pub command: String,
+}
+
+impl Retained {
+    /// Its account, stream and consumer.
+    #[must_use]
+    pub fn names(&self) -> (&str, &str, &str) {
+        (&self.account, &self.stream, &self.consumer)
+    }
+
+    /// Whether two lists differ at most in their counts.
+    #[must_use]
+    pub fn have_same_names(one: &[Self], other: &[Self]) -> bool {
+        one.iter().map(Self::names).eq(other.iter().map(Self::names))
+    }
 }
 
 /// Replicas of a stream or consumer.
@@ -196,6 +264,12 @@ pub struct StreamStatus {
     /// Bucket statistics.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bucket: Option<BucketState>,
+    /// The server's values of the settings that the spec can omit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub config: Option<EffectiveConfig>,
+    /// Up to 100 consumers of the stream whose resources were deleted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub retained: Vec<Retained>,
 }
 
 /// Bucket statistics.
@@ -241,9 +315,9 @@ pub struct ConsumerStatus {
     /// Sequence at which the consumer resumes after being recreated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resume_at: Option<i64>,
-    /// Uid of the last resource that managed the stream. If that retains the stream, the consumer stays too.
+    /// The server's values of the settings that the spec can omit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stream_owner: Option<String>,
+    pub config: Option<EffectiveConfig>,
 }
 
 /// Delivery statistics.
@@ -298,6 +372,9 @@ pub struct AccountStatus {
     /// Up to 32 resources that use this Account.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dependants: Vec<String>,
+    /// Up to 100 streams of the account whose resources were deleted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub retained: Vec<Retained>,
 }
 
 /// JetStream usage and limits of an account.

@@ -51,9 +51,9 @@ use crate::common::Size;
     printcolumn(name = "Message", type_ = "string", json_path = ".status.message"),
     printcolumn(name = "Consumers", type_ = "integer", json_path = ".status.state.consumers", priority = 1),
     printcolumn(name = "Leader", type_ = "string", json_path = ".status.cluster.leader", priority = 1),
-    printcolumn(name = "Retention", type_ = "string", json_path = ".spec.retention", priority = 1),
-    printcolumn(name = "Storage", type_ = "string", json_path = ".spec.storage", priority = 1),
-    printcolumn(name = "Replicas", type_ = "integer", json_path = ".spec.replicas", priority = 1),
+    printcolumn(name = "Retention", type_ = "string", json_path = ".status.config.retention", priority = 1),
+    printcolumn(name = "Storage", type_ = "string", json_path = ".status.config.storage", priority = 1),
+    printcolumn(name = "Replicas", type_ = "integer", json_path = ".status.config.replicas", priority = 1),
     validation = once_created("!has(oldSelf.spec.name) || (has(self.spec.name) && self.spec.name == oldSelf.spec.name)")
         .message("name cannot change: restore the old name, or create a new Stream"),
     validation = once_applied("!has(oldSelf.spec.sealed) || !oldSelf.spec.sealed || (has(self.spec.sealed) && self.spec.sealed)")
@@ -74,9 +74,9 @@ pub struct StreamSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub subjects: Vec<String>,
     /// When messages are removed: limits (only by limits), interest (once all consumers have acknowledged) or
-    /// workqueue (once acknowledged).
-    #[serde(default)]
-    pub retention: Retention,
+    /// workqueue (once acknowledged). If omitted, a new stream has limits, and an existing one keeps its policy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<Retention>,
     /// Maximum number of consumers. -1 is unlimited.
     #[serde(default = "unlimited")]
     #[schemars(range(min = -1))]
@@ -104,14 +104,14 @@ pub struct StreamSpec {
     #[serde(default = "unlimited")]
     #[schemars(range(min = -1))]
     pub max_msg_size: i64,
-    /// Storage type: file or memory. The default is memory, as in NACK; use file for messages that must
-    /// survive restarts.
-    #[serde(default)]
-    pub storage: Storage,
-    /// Number of replicas, from 1 to 5. Can be changed in place.
-    #[serde(default = "one")]
+    /// Storage type: file or memory. If omitted, a new stream is in files, and an existing one keeps its type.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<Storage>,
+    /// Number of replicas, from 1 to 5. Can be changed in place. If omitted, a new stream gets one for each server, up to
+    /// three, and an existing one keeps its number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
-    pub replicas: i64,
+    pub replicas: Option<i64>,
     /// Disables publish acknowledgements.
     #[serde(default)]
     pub no_ack: bool,
@@ -206,12 +206,12 @@ pub struct ConsumerLimits {
     pub max_ack_pending: Option<i64>,
 }
 
-/// What lets a message leave.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// When messages are removed: limits (only by limits), interest (once all consumers have acknowledged) or
+/// workqueue (once acknowledged). If omitted, a new stream has limits, and an existing one keeps its policy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Retention {
     /// Only the limits.
-    #[default]
     Limits,
     /// Acknowledgement by every consumer.
     Interest,
@@ -252,10 +252,6 @@ const fn unlimited_size() -> Size {
     Size::Bytes(-1)
 }
 
-const fn one() -> i64 {
-    1
-}
-
 impl Default for StreamSpec {
     /// What the API server makes of a spec that says nothing.
     fn default() -> Self {
@@ -263,7 +259,7 @@ impl Default for StreamSpec {
             name: String::new(),
             description: String::new(),
             subjects: Vec::new(),
-            retention: Retention::default(),
+            retention: None,
             max_consumers: -1,
             max_msgs: -1,
             max_bytes: unlimited_size(),
@@ -272,8 +268,8 @@ impl Default for StreamSpec {
             max_age: Span::default(),
             max_msgs_per_subject: 0,
             max_msg_size: -1,
-            storage: Storage::default(),
-            replicas: 1,
+            storage: None,
+            replicas: None,
             no_ack: false,
             duplicate_window: Span::default(),
             placement: None,

@@ -9,6 +9,7 @@ use std::time::Duration;
 use api::jetstream::backup::Info;
 use crd::NatsCluster;
 use crd::conditions::{self, ConditionType, Reason};
+use crd::jetstream::status::Retained;
 use crd::nats_cluster::jetstream::Volume;
 use health::Health;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -41,6 +42,8 @@ pub struct Observed<'a> {
     pub rejection: Option<String>,
     /// The meta leader's report on the backup, or why there is none; `None` if it was not asked.
     pub backup: Option<Result<Info, String>>,
+    /// The streams whose resources were deleted; `None` if this reconcile has not listed them.
+    pub retained: Option<Vec<Retained>>,
 }
 
 impl<'a> Observed<'a> {
@@ -57,6 +60,7 @@ impl<'a> Observed<'a> {
             remotes: Remotes::default(),
             rejection: None,
             backup: None,
+            retained: None,
         }
     }
 

@@ -3,11 +3,11 @@
 use api::duration::Nanos;
 use api::jetstream::stream::{Compression, Discard, StreamConfig, StreamSource, SubjectTransform};
 use crd::jetstream::metadata::DIRECT_GETS;
-use crd::jetstream::parts::Storage;
+use crd::jetstream::status::EffectiveConfig;
 use crd::jetstream::{KeyValueSpec, ObjectStoreSpec};
 
 use super::stream::fill;
-use super::{SpecProblem, bytes, metadata, nanos, placement, problem, republish, source, storage};
+use super::{SpecProblem, bytes, metadata, nanos, omitted, placement, problem, republish, source};
 
 /// Beginning of the name of a stream that holds keys.
 const KEY_VALUE: &str = "KV_";
@@ -22,10 +22,10 @@ const DUPLICATE_WINDOW: Nanos = Nanos::from_secs(120);
 ///
 /// # Errors
 /// When no server would take it.
-pub fn key_value(spec: &KeyValueSpec) -> Result<StreamConfig, SpecProblem> {
+pub fn key_value(spec: &KeyValueSpec, present: EffectiveConfig) -> Result<StreamConfig, SpecProblem> {
     let bucket = bucket_name(&spec.bucket)?;
-    let history = spec.history.filter(|history| *history != 0).unwrap_or(1);
-    if !(1..=HISTORY_MAX).contains(&history) {
+    let history = spec.history.filter(|history| *history != 0);
+    if let Some(history) = history.filter(|history| !(1..=HISTORY_MAX).contains(history)) {
         return Err(problem("history", format!("is {history}, but must be between 1 and {HISTORY_MAX}")));
     }
     let ttl = if spec.ttl.is_empty() { nanos("maxAge", &spec.max_age)? } else { nanos("ttl", &spec.ttl)? };
@@ -39,13 +39,13 @@ pub fn key_value(spec: &KeyValueSpec) -> Result<StreamConfig, SpecProblem> {
     let mut config = StreamConfig {
         name: format!("{KEY_VALUE}{bucket}"),
         description: spec.description.clone(),
-        max_msgs_per_subject: history,
+        max_msgs_per_subject: history.or(present.history).unwrap_or(1),
         max_bytes: max_bytes(spec.max_bytes.as_ref())?,
         max_age: ttl,
         max_msg_size: i32::try_from(spec.max_value_size.filter(|size| *size > 0).unwrap_or(-1))
             .map_err(|_| problem("maxValueSize", "is more than 2147483647: make it smaller"))?,
-        storage: storage(spec.storage.unwrap_or(Storage::File)),
-        num_replicas: spec.replicas,
+        storage: omitted::storage(spec.storage, present),
+        num_replicas: omitted::replicas(spec.replicas, present),
         placement: spec.placement.as_ref().map(placement),
         republish: spec.republish.as_ref().map(republish),
         discard: Discard::New,
@@ -98,7 +98,7 @@ fn keys_of(bucket: &str) -> String {
 ///
 /// # Errors
 /// When no server would take it.
-pub fn object_store(spec: &ObjectStoreSpec) -> Result<StreamConfig, SpecProblem> {
+pub fn object_store(spec: &ObjectStoreSpec, present: EffectiveConfig) -> Result<StreamConfig, SpecProblem> {
     let bucket = bucket_name(&spec.bucket)?;
     fill(StreamConfig {
         name: format!("{OBJECT_STORE}{bucket}"),
@@ -106,8 +106,8 @@ pub fn object_store(spec: &ObjectStoreSpec) -> Result<StreamConfig, SpecProblem>
         subjects: vec![format!("$O.{bucket}.C.>"), format!("$O.{bucket}.M.>")],
         max_bytes: max_bytes(spec.max_bytes.as_ref())?,
         max_age: nanos("ttl", &spec.ttl)?,
-        storage: storage(spec.storage.unwrap_or(Storage::File)),
-        num_replicas: spec.replicas,
+        storage: omitted::storage(spec.storage, present),
+        num_replicas: omitted::replicas(spec.replicas, present),
         placement: spec.placement.as_ref().map(placement),
         discard: Discard::New,
         compression: compression(spec.compression),
@@ -159,7 +159,7 @@ mod tests {
 
     fn keys(spec: Value) -> Result<StreamConfig, String> {
         let spec: KeyValueSpec = serde_json::from_value(spec).unwrap();
-        key_value(&spec).map_err(|problem| problem.to_string())
+        key_value(&spec, EffectiveConfig::default()).map_err(|problem| problem.to_string())
     }
 
     #[test]
@@ -199,7 +199,7 @@ mod tests {
         let spec: ObjectStoreSpec =
             serde_json::from_value(json!({ "bucket": "pics", "compression": true, "maxBytes": "1Mi" }))
                 .unwrap();
-        let config = object_store(&spec).unwrap();
+        let config = object_store(&spec, EffectiveConfig::default()).unwrap();
         assert_eq!(config.name, "OBJ_pics");
         assert_eq!(config.subjects, ["$O.pics.C.>", "$O.pics.M.>"]);
         assert_eq!((config.compression, config.max_bytes), (Compression::S2, 1 << 20));

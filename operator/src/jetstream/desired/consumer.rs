@@ -4,13 +4,14 @@ use api::Time;
 use api::duration::Nanos;
 use api::jetstream::account::Limits;
 use api::jetstream::consumer::{
-    AckPolicy, ConsumerConfig, DeliverPolicy, PriorityPolicy, ReplayPolicy, validate_create,
+    ConsumerConfig, DeliverPolicy, PriorityPolicy, ReplayPolicy, validate_create,
 };
 use api::jetstream::stream::StreamConfig;
 use crd::jetstream::ConsumerSpec;
 use crd::jetstream::consumer as spec;
+use crd::jetstream::status::EffectiveConfig;
 
-use super::{SpecProblem, any_server, checked_name, metadata, nanos, problem, time};
+use super::{SpecProblem, any_server, checked_name, metadata, nanos, omitted, problem, time};
 
 /// What older schemas put in for a wait that nobody asked for: nobody means to get every message again at once.
 const UNSET_ACK_WAIT: &str = "1ns";
@@ -43,7 +44,7 @@ impl DesiredConsumer {
 ///
 /// # Errors
 /// When no server would take it.
-pub fn consumer(spec: &ConsumerSpec) -> Result<DesiredConsumer, SpecProblem> {
+pub fn consumer(spec: &ConsumerSpec, present: EffectiveConfig) -> Result<DesiredConsumer, SpecProblem> {
     let stream = checked_name("streamName", &spec.stream_name)?;
     let name = checked_name("durableName", spec.consumer_name())?;
     if !spec.name.is_empty() && !spec.durable_name.is_empty() && spec.name != spec.durable_name {
@@ -56,7 +57,7 @@ pub fn consumer(spec: &ConsumerSpec) -> Result<DesiredConsumer, SpecProblem> {
         deliver_policy: deliver_policy(spec.deliver_policy),
         opt_start_seq: spec.opt_start_seq.and_then(|sequence| u64::try_from(sequence).ok()).unwrap_or(0),
         opt_start_time: time("optStartTime", &spec.opt_start_time)?,
-        ack_policy: ack_policy(spec.ack_policy),
+        ack_policy: omitted::ack_policy(spec.ack_policy, present),
         ack_wait: ack_wait(spec)?,
         max_deliver: spec.max_deliver.unwrap_or(0),
         backoff: spec.backoff.iter().map(|wait| nanos("backoff", wait)).collect::<Result<_, _>>()?,
@@ -146,15 +147,6 @@ const fn deliver_policy(policy: spec::DeliverPolicy) -> DeliverPolicy {
     }
 }
 
-const fn ack_policy(policy: spec::AckPolicy) -> AckPolicy {
-    match policy {
-        spec::AckPolicy::None => AckPolicy::None,
-        spec::AckPolicy::All => AckPolicy::All,
-        spec::AckPolicy::Explicit => AckPolicy::Explicit,
-        spec::AckPolicy::FlowControl | spec::AckPolicy::FlowControlSnake => AckPolicy::FlowControl,
-    }
-}
-
 fn priority_policy(text: &str) -> Result<PriorityPolicy, SpecProblem> {
     match text {
         "" | "none" => Ok(PriorityPolicy::None),
@@ -179,7 +171,7 @@ mod tests {
         }
         let spec: ConsumerSpec = serde_json::from_value(spec).unwrap();
         let stream = StreamConfig { name: "orders".to_owned(), num_replicas: 1, ..StreamConfig::default() };
-        let desired = consumer(&spec).map_err(|problem| problem.to_string())?;
+        let desired = consumer(&spec, EffectiveConfig::default()).map_err(|problem| problem.to_string())?;
         desired.complete(&stream, &Limits::UNLIMITED).map_err(|problem| problem.to_string())
     }
 
@@ -252,8 +244,8 @@ mod tests {
             (json!({ "heartbeatInterval": "1s" }), "push"),
             (json!({ "deliverSubject": "a.*" }), "wildcards"),
             (json!({ "deadLetterSubject": "dead.*", "ackPolicy": "explicit" }), "wildcards"),
-            (json!({ "deadLetterSubject": "dead.a" }), "explicit"),
-            (json!({ "orderingKey": "subject" }), "explicit"),
+            (json!({ "deadLetterSubject": "dead.a", "ackPolicy": "none" }), "explicit"),
+            (json!({ "orderingKey": "subject", "ackPolicy": "none" }), "explicit"),
             (json!({ "orderingKey": "tokens:0", "ackPolicy": "explicit" }), "tokens:0"),
             (json!({ "ackPolicy": "explicit", "backoff": ["1s", "2s"], "maxDeliver": 1 }), "max deliver"),
         ] {

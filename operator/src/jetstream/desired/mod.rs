@@ -5,6 +5,7 @@
 
 mod bucket;
 mod consumer;
+pub(super) mod omitted;
 mod stream;
 
 use api::duration::Nanos;
@@ -15,7 +16,7 @@ use api::jetstream::option_keys::INTENDED_PROBLEMS;
 use api::jetstream::stream::StreamConfig;
 use crd::common::DurationError;
 use crd::conditions::Reason;
-use crd::jetstream::parts::{Placement, Republish, Source, Storage};
+use crd::jetstream::parts::{Placement, Republish, Source};
 use crd::jetstream::span::Span;
 
 use crate::connection::problem::{Problem, TEXT_LENGTH_MAX};
@@ -156,13 +157,6 @@ fn metadata(
         }
     }
     Ok(entries.clone())
-}
-
-const fn storage(storage: Storage) -> api::jetstream::stream::Storage {
-    match storage {
-        Storage::File => api::jetstream::stream::Storage::File,
-        Storage::Memory => api::jetstream::stream::Storage::Memory,
-    }
 }
 
 fn placement(placement: &Placement) -> api::jetstream::stream::Placement {

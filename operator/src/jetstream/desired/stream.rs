@@ -6,28 +6,28 @@ use api::jetstream::limits::AccountView;
 use api::jetstream::metadata as level;
 use api::jetstream::request::StreamRequest;
 use api::jetstream::stream::{
-    Compression, ConsumerLimits, Discard, PersistMode, Retention, StreamConfig, SubjectTransform,
-    create_request,
+    Compression, ConsumerLimits, Discard, PersistMode, StreamConfig, SubjectTransform, create_request,
 };
 use crd::jetstream::StreamSpec;
 use crd::jetstream::metadata::DIRECT_GETS;
+use crd::jetstream::status::EffectiveConfig;
 use crd::jetstream::stream as spec;
 
 use super::{
-    SpecProblem, any_account, any_server, bytes, checked_name, metadata, nanos, placement, problem,
-    republish, source, storage,
+    SpecProblem, any_account, any_server, bytes, checked_name, metadata, nanos, omitted, placement, problem,
+    republish, source,
 };
 
 /// The stream that a spec asks for, filled in as a server would.
 ///
 /// # Errors
 /// When no server would take it.
-pub fn stream(spec: &StreamSpec) -> Result<StreamConfig, SpecProblem> {
+pub fn stream(spec: &StreamSpec, present: EffectiveConfig) -> Result<StreamConfig, SpecProblem> {
     let config = StreamConfig {
         name: checked_name("name", &spec.name)?,
         description: spec.description.clone(),
         subjects: spec.subjects.clone(),
-        retention: retention(spec.retention),
+        retention: omitted::retention(spec.retention, present),
         max_consumers: spec.max_consumers,
         max_msgs: spec.max_msgs,
         max_bytes: bytes("maxBytes", &spec.max_bytes)?,
@@ -39,8 +39,8 @@ pub fn stream(spec: &StreamSpec) -> Result<StreamConfig, SpecProblem> {
             spec::Discard::Old => Discard::Old,
             spec::Discard::New => Discard::New,
         },
-        storage: storage(spec.storage),
-        num_replicas: spec.replicas,
+        storage: omitted::storage(spec.storage, present),
+        num_replicas: omitted::replicas(spec.replicas, present),
         no_ack: spec.no_ack,
         duplicate_window: nanos("duplicateWindow", &spec.duplicate_window)?,
         placement: spec.placement.as_ref().map(placement),
@@ -98,14 +98,6 @@ pub(super) fn fill(config: StreamConfig) -> Result<StreamConfig, SpecProblem> {
     Ok(filled)
 }
 
-const fn retention(retention: spec::Retention) -> Retention {
-    match retention {
-        spec::Retention::Limits => Retention::Limits,
-        spec::Retention::Interest => Retention::Interest,
-        spec::Retention::WorkQueue => Retention::WorkQueue,
-    }
-}
-
 fn persist_mode(text: &str) -> Result<PersistMode, SpecProblem> {
     match text {
         "" | "default" => Ok(PersistMode::Default),
@@ -125,7 +117,7 @@ fn consumer_limits(spec: &StreamSpec) -> Result<ConsumerLimits, SpecProblem> {
 #[cfg(test)]
 mod tests {
     use api::duration::Nanos;
-    use api::jetstream::stream::Storage;
+    use api::jetstream::stream::{Retention, Storage};
     use serde_json::{Value, json};
 
     use super::*;
@@ -135,14 +127,14 @@ mod tests {
             spec["name"] = json!("orders");
         }
         let spec: StreamSpec = serde_json::from_value(spec).unwrap();
-        stream(&spec).map_err(|problem| problem.to_string())
+        stream(&spec, EffectiveConfig::default()).map_err(|problem| problem.to_string())
     }
 
     #[test]
-    fn an_empty_spec_is_a_stream_in_memory_that_stores_its_name() {
+    fn an_empty_spec_is_a_stream_in_files_that_stores_its_name() {
         let config = read(json!({})).unwrap();
         assert_eq!(config.subjects, ["orders"]);
-        assert_eq!((config.storage, config.num_replicas), (Storage::Memory, 1));
+        assert_eq!((config.storage, config.num_replicas), (Storage::File, 1));
         assert_eq!((config.max_msgs, config.max_bytes, config.max_msgs_per_subject), (-1, -1, -1));
         assert_eq!(config.duplicate_window, Nanos::from_secs(120));
         assert!(config.metadata.is_empty());
@@ -196,7 +188,7 @@ mod tests {
             (json!({ "discardPerSubject": true }), "requires discard new"),
             (json!({ "denyPurge": true, "allowRollup": true }), "roll-ups require"),
             (json!({ "persistMode": "later" }), "neither default nor async"),
-            (json!({ "persistMode": "async" }), "file storage"),
+            (json!({ "persistMode": "async", "storage": "memory" }), "file storage"),
             (json!({ "metadata": { "myelin.dev/owner": "me" } }), "is reserved"),
             (json!({ "metadata": { "_nats.req.level": "9" } }), "is reserved"),
             (json!({ "mirror": { "name": "m" }, "subjects": ["a"] }), "mirror"),

@@ -115,8 +115,6 @@ async fn live<K: Object>(broker: &Broker, life: &Life, stop_before: u64) -> Opti
     let left = life.description.read(&person).await;
     assert_eq!(left.is_some(), life.stays, "killed before write {stop_before}: {left:?}");
     if let (Description::Stream(name), true) = (&life.description, life.stays) {
-        let config = person.js().stream(name).await.unwrap().unwrap().config;
-        assert!(!config.metadata.contains_key("myelin.dev/owner"), "killed before write {stop_before}");
         person.js().delete_stream(name).await.unwrap();
     }
     alive.then(|| failpoint.writes())
@@ -164,7 +162,8 @@ async fn long_a_stream_that_is_retained_survives_every_death_of_its_operator() {
         created: spec("one"),
         changed: spec("two"),
         description: Description::Stream("s"),
-        writes: 7,
+        // Stream, status; stream, status.
+        writes: 4,
         stays: true,
     };
     walk::<Stream>(&broker, life).await;

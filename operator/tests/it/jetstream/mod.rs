@@ -1,6 +1,7 @@
 //! Streams, consumers and buckets: a real API server, a real broker, and the operator between them with its own rights.
 
 pub(crate) mod causes;
+mod defaults;
 mod faults;
 mod killed;
 mod lifecycle;
@@ -8,22 +9,22 @@ mod nack;
 mod nack_itself;
 mod ownership;
 mod policies;
-mod pruning;
 mod recreation;
 mod renames;
 mod restart;
+mod retention;
 mod scale;
 mod security;
-mod tombstones;
 
 use ::crd::conditions;
 use ::crd::jetstream::Account;
 use kube::api::{Patch, PatchParams};
 use operator::jetstream::asset::{Asset, Status};
 use operator::kubernetes::writer::Object;
+use operator::metrics::Metrics;
 use serde_json::{Value, json};
 
-use crate::support::broker::Broker;
+use crate::support::broker::{Broker, Person};
 use crate::support::world::World;
 use crate::support::{Backoff, PATIENCE, until};
 
@@ -155,4 +156,17 @@ pub(crate) async fn world() -> (World, Broker) {
     account(&world, "main", &broker).await;
     world.start_operator().await;
     (world, broker)
+}
+
+/// The same with the shipped deletion policy.
+pub(crate) async fn shipped_world() -> (World, Broker, Metrics) {
+    let (mut world, broker) = (World::empty().await, Broker::start().await);
+    account(&world, "main", &broker).await;
+    let metrics = world.start_shipped_operator().await;
+    (world, broker, metrics)
+}
+
+/// The number of messages of a stream, if it exists.
+pub(crate) async fn messages(person: &Person, name: &str) -> Option<u64> {
+    person.js().stream(name).await.unwrap().map(|info| info.state.messages)
 }

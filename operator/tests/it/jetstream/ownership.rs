@@ -10,7 +10,7 @@ use operator::metrics::Metrics;
 use operator::settings::Settings;
 use serde_json::json;
 
-use super::{account, apply, delete, message, stream, until_ready, until_says, world};
+use super::{account, apply, delete, message, messages, stream, until_ready, until_says, world};
 use crate::support::apiserver;
 use crate::support::broker::{Broker, Person};
 use crate::support::world::{World, settings};
@@ -25,10 +25,6 @@ pub(super) async fn tear_out<K: Object>(world: &World, name: &str) {
         other => drop(other.unwrap()),
     }
     super::until_gone::<K>(world, name).await;
-}
-
-async fn messages(person: &Person, name: &str) -> Option<u64> {
-    person.js().stream(name).await.unwrap().map(|info| info.state.messages)
 }
 
 /// An unmanaged stream with a message.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use ::crd::jetstream::options::DeletionPolicy;
 use ::crd::{NatsCluster, conditions};
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::{Namespace, Pod, Secret};
@@ -56,10 +57,19 @@ pub(crate) fn settings(namespace: &str) -> Settings {
             sync_interval: Duration::from_secs(3600),
             warning_delay: Duration::ZERO,
             stall_delay: Duration::ZERO,
+            // The policy under which a deletion involves the operator. `jetstream::retention` covers the default.
+            default_deletion_policy: DeletionPolicy::Delete,
             ..settings
         },
         other => panic!("{other:?}"),
     }
+}
+
+/// The same with the shipped deletion policy, and a `Stalled` that waits for the rest of a deployment.
+fn shipped_settings(namespace: &str) -> Settings {
+    let Ok(Command::Run(shipped)) = settings::parse([], |_| None) else { panic!("expected the run command") };
+    let default_deletion_policy = shipped.default_deletion_policy;
+    Settings { default_deletion_policy, stall_delay: Duration::from_secs(3600), ..settings(namespace) }
 }
 
 /// An operator's context, with the operator's RBAC rights.
@@ -129,6 +139,18 @@ impl World {
     pub(crate) async fn start_operator(&mut self) {
         let context = context(&self.namespace, None).await;
         self.run_operator(context);
+    }
+
+    /// Starts an operator with [`shipped_settings`], and returns its metrics.
+    pub(crate) async fn start_shipped_operator(&mut self) -> Metrics {
+        let (client, metrics) = (apiserver::operator().await, Metrics::new().unwrap());
+        self.run_operator(Arc::new(Context::new(
+            client,
+            shipped_settings(&self.namespace),
+            metrics.clone(),
+            None,
+        )));
+        metrics
     }
 
     /// Starts an operator with a context of the test's own.

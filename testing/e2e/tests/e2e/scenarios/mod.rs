@@ -12,6 +12,7 @@ mod links;
 mod memory;
 mod nodes;
 mod ordered;
+mod readme;
 mod rebalance;
 mod refuse;
 mod release;
@@ -171,6 +172,10 @@ pub(crate) const SERIAL: &[Scenario] = &[
     Scenario {
         name: "long_four_nodes_keep_data_and_logins_through_renames_and_lost_namespaces",
         run: gitops::renamed_and_lost_twice,
+    },
+    Scenario {
+        name: "long_four_nodes_lose_no_job_of_the_readme_in_any_accident",
+        run: readme::loses_nothing,
     },
     Scenario {
         name: "long_four_nodes_upgrade_from_the_last_release_and_roll_back",

@@ -15,12 +15,17 @@ use super::{
 use crate::cluster::NatsCluster;
 use crate::kubernetes::Kubernetes;
 use crate::node_pool::with_nodes;
+use crate::session::Session;
 use crate::status_watch::StatusWatch;
 use crate::stream_load::StreamLoad;
 use crate::wait;
 
 const PREVIOUS_BROKER: &str = "myelin/broker:previous";
-const KINDS: &str = "natsclusters,streams,consumers,keyvalues,natsaccounts,natsusers,natsautoscalers";
+const KINDS: &str =
+    "natsclusters,streams,consumers,keyvalues,objectstores,natsaccounts,natsusers,natsautoscalers";
+/// The streams and the consumer of resources that rely on the last release's defaults.
+const BARE: [&str; 4] =
+    ["STREAM.INFO.bare", "STREAM.INFO.KV_bare", "STREAM.INFO.OBJ_bare", "CONSUMER.INFO.bare.bare"];
 
 pub(super) fn from_the_last_release(world: &World) -> Result<()> {
     let kubernetes = &world.kubernetes;
@@ -45,15 +50,19 @@ pub(super) fn from_the_last_release(world: &World) -> Result<()> {
     })
 }
 
-/// No server restarts or reloads, and every resource stays Ready.
+/// No server restarts or reloads, every resource stays Ready, and no stream or consumer changes.
 fn change_the_operator(cluster: &NatsCluster<'_>, load: &mut StreamLoad<'_>) -> Result<()> {
     wait::until("the configuration has its rebalancing option", READY_LIMIT, || {
         let rebalance = cluster.object()?["status"]["rebalance"].take();
         ensure!(rebalance["state"] == "Balanced", "{rebalance}");
         Ok(())
     })?;
-    let state = || anyhow::Ok((ready_resources(cluster)?, cluster.pods()?, config_hash(cluster)?));
+    create_bare_resources(cluster)?;
+    let state = || {
+        anyhow::Ok((ready_resources(cluster)?, cluster.pods()?, config_hash(cluster)?, bare_data(cluster)?))
+    };
     let before = state()?;
+    leave_a_tombstone(cluster)?;
     let mut check = |step| {
         await_reconcile(cluster, step)?;
         load.await_progress()?;
@@ -63,9 +72,57 @@ fn change_the_operator(cluster: &NatsCluster<'_>, load: &mut StreamLoad<'_>) -> 
     };
     helm(cluster.kubernetes, "upgrade", CHARTS, "dev", PREVIOUS_BROKER)?;
     new_cluster_runs_the_old_image(cluster)?;
+    await_retained_tombstone(cluster)?;
     check("upgrade")?;
     roll_back(cluster)?;
-    check("rollback")
+    check("rollback")?;
+    // A rollout would empty their single copy in memory.
+    cluster.kubectl(&["delete", "consumer,stream,keyvalue,objectstore", "bare"]).map(drop)
+}
+
+fn apply_asset(cluster: &NatsCluster<'_>, kind: &str, metadata: Value, mut spec: Value) -> Result<()> {
+    spec["clusterRef"] = json!({"name": cluster.name});
+    let object =
+        json!({"apiVersion": "jetstream.nats.io/v1beta2", "kind": kind, "metadata": metadata, "spec": spec});
+    cluster.kubernetes.apply(cluster.namespace, &object).map(drop)
+}
+
+/// Resources without `storage`, `replicas`, `retention`, `history`, `ackPolicy` and `deletionPolicy`.
+fn create_bare_resources(cluster: &NatsCluster<'_>) -> Result<()> {
+    for (kind, spec) in [
+        ("Stream", json!({"name": "bare"})),
+        ("Consumer", json!({"streamName": "bare", "durableName": "bare"})),
+        ("KeyValue", json!({"bucket": "bare"})),
+        ("ObjectStore", json!({"bucket": "bare"})),
+    ] {
+        apply_asset(cluster, kind, json!({"name": "bare"}), spec)?;
+    }
+    ready_resources(cluster)?;
+    let mut session = Session::new(cluster)?;
+    ["bare", "$KV.bare.key"].into_iter().try_for_each(|subject| session.request(subject, "kept").map(drop))
+}
+
+/// The configuration, the creation time and the messages of each.
+fn bare_data(cluster: &NatsCluster<'_>) -> Result<Vec<Value>> {
+    let mut session = Session::new(cluster)?;
+    let summary = |info: Value| json!([info["config"], info["created"], info["state"]["messages"]]);
+    BARE.iter().map(|request| session.request(&format!("$JS.API.{request}"), "").map(summary)).collect()
+}
+
+fn leave_a_tombstone(cluster: &NatsCluster<'_>) -> Result<()> {
+    let metadata = json!({"name": "pruned", "labels": {"app.kubernetes.io/managed-by": "Helm"}});
+    apply_asset(cluster, "Stream", metadata, json!({"name": "pruned", "storage": "file", "replicas": 3}))?;
+    ready_resources(cluster)?;
+    cluster.kubectl(&["delete", "stream", "pruned"])?;
+    cluster.kubectl(&["get", "stream", "pruned.deleted"]).map(drop)
+}
+
+fn await_retained_tombstone(cluster: &NatsCluster<'_>) -> Result<()> {
+    wait::until("the cluster names the stream of the tombstone", READY_LIMIT, || {
+        let retained = cluster.object()?["status"]["retained"].take();
+        ensure!(retained[0]["command"] == "nats stream rm pruned", "{retained}");
+        cluster.try_kubectl(&["get", "stream", "pruned.deleted"])?.failure().map(drop)
+    })
 }
 
 fn change_the_broker_too(cluster: &NatsCluster<'_>, load: &mut StreamLoad<'_>) -> Result<()> {
@@ -88,7 +145,7 @@ fn change_the_broker_too(cluster: &NatsCluster<'_>, load: &mut StreamLoad<'_>) -
     await_rollout(BROKER_IMAGE)?;
     wait::until("the upgrade waits for its finalization", READY_LIMIT, || {
         let upgrade = cluster.object()?["status"]["upgrade"].take();
-        ensure!(upgrade["state"] == "Pending" && upgrade["clusterVersion"] == 5, "{upgrade}");
+        ensure!(upgrade["state"] == "Pending" && upgrade["clusterVersion"] == 6, "{upgrade}");
         Ok(())
     })?;
     roll_back(cluster)?;
@@ -135,7 +192,10 @@ fn remove_operator(kubernetes: &Kubernetes) -> Result<()> {
 
 fn helm(kubernetes: &Kubernetes, verb: &str, charts: &str, tag: &str, broker: &str) -> Result<()> {
     let chart = format!("{charts}/operator");
-    let values = format!("--set=image.tag={tag},defaults.natsImage={broker},extraArgs={{--bcrypt-cost=4}}");
+    // A tombstone of the last release has to outlast the upgrade.
+    let window = if tag == "previous" { ",renameWindow=1h" } else { "" };
+    let values =
+        format!("--set=image.tag={tag},defaults.natsImage={broker},extraArgs={{--bcrypt-cost=4}}{window}");
     kubernetes
         .helm(&[verb, "myelin", &chart, &values, "--namespace", OPERATOR_NAMESPACE, "--wait"])?
         .success()?;
@@ -192,7 +252,7 @@ fn new_cluster_runs_the_old_image(beside: &NatsCluster<'_>) -> Result<()> {
     cluster.kubernetes.apply(cluster.namespace, &object)?;
     cluster.await_ready(3, READY_LIMIT)?;
     let upgrade = cluster.object()?["status"]["upgrade"].take();
-    ensure!(upgrade["state"] == "Finalized" && upgrade["clusterVersion"] == 5, "{upgrade}");
+    ensure!(upgrade["state"] == "Finalized" && upgrade["clusterVersion"] == 6, "{upgrade}");
     cluster
         .kubectl(&["delete", "natscluster", cluster.name, "--cascade=foreground", "--timeout=240s"])
         .map(drop)
