@@ -8,6 +8,7 @@ pub mod conditions;
 pub mod config;
 pub mod controller;
 pub mod deletion;
+pub mod inventory;
 pub mod links;
 pub mod membership;
 pub mod observe;

@@ -121,6 +121,7 @@ async fn run(cached: &NatsCluster, context: &Context) -> Result<Action, Error> {
             });
         }
     }
+    observed.retained = Box::pin(super::inventory::survey(context, &observed)).await;
     let written = tenants.zip(outcome.config.wanted.as_ref());
     outcome.tenancy =
         Box::pin(tenancy::report::publish(context, &observed, written, outcome.error.as_ref())).await?;
@@ -252,6 +253,7 @@ async fn report(context: &Context, observed: &Observed<'_>, outcome: Outcome) ->
     for event in transitions::events(&old, &status, &changed) {
         events::publish(context, cluster, &event).await;
     }
+    super::inventory::announce(context, cluster, &old, &status).await;
     next_action(observed, outcome, &status)
 }
 

@@ -94,6 +94,8 @@ pub fn build(
         backup,
         bootstrap: bootstrap::status(observed, outcome.bootstrap.as_ref()),
         jetstream: jetstream(observed, &observed.live.servers),
+        retained: super::inventory::retained(observed, None, &old.retained),
+        unreplicated_streams: super::inventory::unreplicated(observed, &old.unreplicated_streams),
         volumes,
         certificates,
         ca_rotation: pki::ca::step(observed).map(|step| step.as_str().to_owned()),

@@ -175,6 +175,16 @@ pub async fn replicas(target: &Target) -> Result<Vec<Replica>, Error> {
     streams(&mut connection, JszOptions { config: true, ..JszOptions::default() }, replica).await
 }
 
+/// Lists every stream that has a replica on a server, with its account and its configuration.
+///
+/// # Errors
+/// If the server does not answer.
+pub async fn stream_details(target: &Target) -> Result<Vec<(String, StreamDetail)>, Error> {
+    let mut connection = Connection::open(target, INBOX_PREFIX).await?;
+    let options = JszOptions { config: true, ..JszOptions::default() };
+    streams(&mut connection, options, |account, stream| (account.to_owned(), stream.clone())).await
+}
+
 async fn streams<T>(
     connection: &mut Connection,
     options: JszOptions,

@@ -23,7 +23,7 @@ async fn start(replicas: i32) -> World {
 }
 
 fn orders(changes: Value) -> Value {
-    with(json!({ "clusterRef": { "name": "demo" }, "name": "orders", "storage": "file" }), changes)
+    with(json!({ "clusterRef": { "name": "demo" }, "name": "orders", "replicas": 1 }), changes)
 }
 
 pub(crate) async fn until_warning(world: &World, object: &str, reason: &str) {

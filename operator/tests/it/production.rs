@@ -46,7 +46,7 @@ async fn until_phase(world: &World, phase: &str) -> NatsCluster {
 }
 
 fn smallest(name: &str) -> Value {
-    json!({ "clusterRef": { "name": "demo" }, "name": name, "subjects": [name] })
+    json!({ "clusterRef": { "name": "demo" }, "name": name, "subjects": [name], "storage": "memory" })
 }
 
 #[tokio::test]

@@ -101,6 +101,12 @@ pub struct NatsClusterStatus {
     /// The NatsAccounts in the configuration: `<namespace>/<name>` by NATS account name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub accounts: BTreeMap<String, String>,
+    /// Up to 100 streams whose resources were deleted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub retained: Vec<crate::jetstream::status::Retained>,
+    /// In a cluster of several servers, up to 100 streams that have messages and only one copy, as `account/stream`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreplicated_streams: Vec<String>,
     /// The last value of the annotation `myelin.dev/reconcile-at` that was acted on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_handled_reconcile_at: Option<String>,

@@ -149,6 +149,11 @@ impl Reporter<'_> {
             observed_generation: object.metadata.generation,
             conditions: old.conditions.clone(),
             account_name: admitted.map(|account| account.name.clone()),
+            retained: admitted
+                .map(|account| {
+                    crate::cluster::inventory::retained(self.observed, Some(&account.name), &old.retained)
+                })
+                .unwrap_or_default(),
             accepted_spec: admitted.map(|account| plan::record(&account.spec)),
             applied_hash,
             was_accepted: old.was_accepted
