@@ -18,8 +18,6 @@ pub(super) const DIRECTORY: &str = "jetstream";
 /// The engine's WAL directory inside it.
 pub(super) const WAL_DIR: &str = "log";
 pub(super) const LOCK: &str = "lock";
-/// Servers without a `store_dir` that can run at the same time.
-const DEFAULT_DIRS_MAX: u32 = 1024;
 const MIGRATION: &str = "start Myelin with an empty store_dir, and copy each account from the running \
                          nats-server with `myelin migrate`, or with `nats backup account` and \
                          `nats backup restore account`";
@@ -63,31 +61,17 @@ pub(super) struct StoreDir {
 }
 
 impl StoreDir {
-    /// Opens the configured directory, or the first default directory that is not in use.
+    /// Opens the configured directory, or the default one. There is no fallback: another directory would lack the streams.
     pub(super) fn open(configured: Option<&Path>) -> Result<Self, StoreDirError> {
         configured.map_or_else(Self::open_default, Self::open_in)
     }
 
-    /// Test suites run several servers without a `store_dir` at once, which nats-server allows.
     fn open_default() -> Result<Self, StoreDirError> {
         tracing::warn!(
             "Temporary storage directory used, data could be lost on system reboot; set store_dir"
         );
-        let is_taken = |error: &StoreDirError| !matches!(error, StoreDirError::Disk(_));
         let temporary = std::env::temp_dir();
-        let first = default_name(&temporary);
-        let refusal = match Self::open_in(&temporary.join(first)) {
-            Err(error) if is_taken(&error) => error,
-            result => return result,
-        };
-        let mut others =
-            (2..=DEFAULT_DIRS_MAX).map(|number| Self::open_in(&temporary.join(format!("myelin-{number}"))));
-        let Some(other) = others.find(|other| !other.as_ref().is_err_and(is_taken)) else {
-            return Err(refusal);
-        };
-        other.inspect(|other| {
-            tracing::warn!("Using {} instead of the default store: {refusal}", other.path.display())
-        })
+        Self::open_in(&temporary.join(default_name(&temporary)))
     }
 
     fn open_in(store_dir: &Path) -> Result<Self, StoreDirError> {

@@ -49,27 +49,21 @@ async fn a_second_server_on_a_store_is_refused_before_it_writes() {
 }
 
 #[tokio::test]
-async fn servers_without_a_store_dir_get_separate_stores_and_a_warning() {
+async fn the_default_store_has_a_warning_and_no_fallback() {
     if !target().is_myelin() {
         return;
     }
     let temporary = tempfile::tempdir().unwrap();
-    let mut servers = Vec::new();
-    for (name, dir) in [("A", "nats"), ("B", "myelin-2")] {
-        let builder = Builder::new(&target()).args(["-js"]).env("TMPDIR", temporary.path().to_str().unwrap());
-        let server = builder.start().await;
-        JetStream::connect(&server).await.stream(json!({"name": name})).await;
-        let log = server.log();
-        assert!(
-            log.contains("could be lost on system reboot") && log.contains(&format!("/{dir}/jetstream")),
-            "{log}"
-        );
-        assert_eq!(log.contains("instead of the default store"), name == "B", "{log}");
-        servers.push((name, server));
-    }
-    for (name, server) in &mut servers {
-        assert_eq!(after_crash(server).await.ok("STREAM.NAMES", Value::Null).await["streams"], json!([name]));
-    }
+    let builder = || Builder::new(&target()).args(["-js"]).env("TMPDIR", temporary.path().to_str().unwrap());
+    let mut server = builder().start().await;
+    JetStream::connect(&server).await.stream(json!({"name": "S"})).await;
+    let log = server.log();
+    assert!(log.contains("could be lost on system reboot") && log.contains("/nats/jetstream"), "{log}");
+    let second = builder().run().await;
+    assert_eq!(second.code, Some(1));
+    assert!(second.stderr.contains("nats/jetstream is in use by another process"), "{}", second.stderr);
+    assert_eq!(fs::read_dir(&temporary).unwrap().count(), 1);
+    assert_eq!(after_crash(&mut server).await.ok("STREAM.NAMES", Value::Null).await["streams"], json!(["S"]));
 }
 
 #[tokio::test]
@@ -78,18 +72,19 @@ async fn the_default_store_is_an_existing_one_and_never_that_of_nats_server() {
         return;
     }
     let temporary = tempfile::tempdir().unwrap();
-    let start =
-        || Builder::new(&target()).args(["-js"]).env("TMPDIR", temporary.path().to_str().unwrap()).start();
+    let builder = || Builder::new(&target()).args(["-js"]).env("TMPDIR", temporary.path().to_str().unwrap());
     let foreign = temporary.path().join("nats/jetstream/$G/streams/S");
     fs::create_dir_all(&foreign).unwrap();
     fs::write(foreign.join("meta.inf"), "{}").unwrap();
-    start().await.await_log("is a stream of nats-server").await;
-    assert_eq!(files(&temporary.path().join("nats")).len(), 1);
+    let refused = builder().run().await;
+    assert_eq!(refused.code, Some(1));
+    assert!(refused.stderr.contains("is a stream of nats-server"), "{}", refused.stderr);
+    assert_eq!(files(temporary.path()).len(), 1);
 
     let mut old = on(&temporary.path().join("myelin")).start().await;
     JetStream::connect(&old).await.stream(json!({"name": "OLD"})).await;
     old.stop().await;
-    let server = start().await;
+    let server = builder().start().await;
     assert_eq!(JetStream::connect(&server).await.publish("OLD", "x").await, 1);
 }
 
