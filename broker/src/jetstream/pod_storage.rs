@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-/// Whether this process runs in a pod, and the directory is on an `emptyDir` or on the container's own file system.
+/// Whether this process runs in a pod, and the directory is on an `emptyDir`, a tmpfs or the container's own file system.
 pub(super) fn ends_with_pod(dir: &Path) -> bool {
     let check = || {
         std::env::var_os("KUBERNETES_SERVICE_HOST")?;
         let mounts = std::fs::read_to_string("/proc/self/mountinfo").ok()?;
-        Some(Mount::of(&mounts, &dir.canonicalize().ok()?)?.belongs_to_pod())
+        Some(Mount::of(&mounts, &dir.canonicalize().ok()?)?.belongs_to_pod(&mounts))
     };
     check().unwrap_or(false)
 }
@@ -36,10 +36,17 @@ impl<'a> Mount<'a> {
             .max_by_key(|mount| mount.point.as_os_str().len())
     }
 
-    fn belongs_to_pod(&self) -> bool {
-        let is_empty_dir =
-            self.root.parent().is_some_and(|parent| parent.ends_with("volumes/kubernetes.io~empty-dir"));
-        is_empty_dir || self.point == Path::new("/") && self.file_system == "overlay"
+    /// An `emptyDir` with `medium: Memory` is a tmpfs of its own, which shows nothing of the kubelet's directory.
+    fn belongs_to_pod(&self, mounts: &str) -> bool {
+        let is_volume = |dir: &&Path| {
+            dir.parent().is_some_and(|parent| parent.ends_with("volumes/kubernetes.io~empty-dir"))
+        };
+        // A node that runs in a pod may keep persistent volumes in its own `emptyDir`. The kubelet's files are there too.
+        let hosts = Mount::of(mounts, Path::new("/etc/hosts"));
+        let holds_node = |volume: &Path| hosts.as_ref().is_some_and(|hosts| hosts.root.starts_with(volume));
+        self.root.ancestors().find(is_volume).is_some_and(|volume| !holds_node(volume))
+            || self.file_system == "tmpfs"
+            || self.point == Path::new("/") && self.file_system == "overlay"
     }
 }
 
@@ -54,12 +61,18 @@ mod tests {
         703 700 8:32 / /my\\040data rw - xfs /dev/sdc rw\n\
         704 701 8:48 / /scratch/volume rw - ext4 /dev/sdd rw\n\
         705 700 0:30 /srv/nats /host rw - overlay overlay rw\n\
-        706 700 8:1 /pods/2/volumes/kubernetes.io~empty-dir/node/volumes/pvc /nested rw - ext4 /dev/sda1 rw\n";
+        706 700 8:1 /pods/2/volumes/kubernetes.io~empty-dir/node/volumes/pvc /nested rw - ext4 /dev/sda1 rw\n\
+        707 700 8:1 /pods/2/volumes/kubernetes.io~empty-dir/node/pods/3/etc-hosts /etc/hosts rw - ext4 /dev/sda1 rw\n\
+        708 700 8:1 /var/lib/kubelet/pods/1/volumes/kubernetes.io~empty-dir/js/a/b /sub rw - ext4 /dev/sda1 rw\n\
+        709 700 0:70 / /memory rw - tmpfs tmpfs rw,size=1024k\n\
+        710 700 0:71 /a /memory-sub rw - tmpfs tmpfs rw,size=1024k\n";
 
     #[test]
-    fn only_an_empty_dir_and_the_root_of_a_container_end_with_the_pod() {
-        let ends = |mounts, path| Mount::of(mounts, Path::new(path)).unwrap().belongs_to_pod();
-        for path in ["/scratch/jetstream", "/tmp/nats/jetstream", "/database"] {
+    fn only_an_empty_dir_a_tmpfs_and_the_root_of_a_container_end_with_the_pod() {
+        let ends = |mounts, path| Mount::of(mounts, Path::new(path)).unwrap().belongs_to_pod(mounts);
+        for path in
+            ["/scratch/jetstream", "/tmp/nats/jetstream", "/database", "/sub/js", "/memory/js", "/memory-sub"]
+        {
             assert!(ends(MOUNTS, path), "{path}");
         }
         for path in ["/data/jetstream", "/my data/jetstream", "/scratch/volume/js", "/host/js", "/nested/js"]
