@@ -7,6 +7,9 @@ use std::{fs, io};
 
 use tikv_jemalloc_ctl::{Access, AsName};
 
+/// `OVERLAYFS_SUPER_MAGIC`; see statfs(2).
+const OVERLAY_FS: rustix::fs::FsWord = 0x794c_7630;
+
 /// Allocates the first bytes of a file without changing its length.
 pub(crate) fn preallocate(file: BorrowedFd<'_>, bytes: u64) -> io::Result<()> {
     Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, bytes)?)
@@ -15,6 +18,10 @@ pub(crate) fn preallocate(file: BorrowedFd<'_>, bytes: u64) -> io::Result<()> {
 /// Writes the dirty pages of a range and waits for them. It does nothing where the call is unavailable.
 #[allow(unsafe_code, reason = "rustix lacks sync_file_range")]
 pub(crate) fn write_out(file: BorrowedFd<'_>, range: Range<u64>) -> io::Result<()> {
+    // On overlayfs the call succeeds and writes nothing, because the pages belong to the file underneath.
+    if rustix::fs::fstatfs(file).is_ok_and(|system| system.f_type == OVERLAY_FS) {
+        return Ok(rustix::fs::fdatasync(file)?);
+    }
     let (offset, length) = (range.start.cast_signed(), (range.end - range.start).cast_signed());
     // SAFETY: The call takes no pointer, and the descriptor stays open while it is borrowed.
     let call = |flags| match unsafe { libc::sync_file_range(file.as_raw_fd(), offset, length, flags) } {
