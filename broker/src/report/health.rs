@@ -11,6 +11,7 @@ use store::disk::Failure;
 
 use super::cluster;
 use crate::base::{Life, clock};
+use crate::bus::leafnodes::RemoteState;
 use crate::report::Reporter;
 
 /// Whether the check waits for the shards, and so needs a blocking thread.
@@ -23,26 +24,34 @@ pub fn may_block(reporter: &Reporter, options: &HealthzOptions) -> bool {
 /// Runs a health check.
 pub fn healthz(reporter: &Reporter, options: &HealthzOptions) -> HealthStatus {
     let mut status = server(reporter, options);
-    // Probes use the narrower checks, and must not take both ends of a route out of service.
-    let is_narrow =
-        options.js_server_only || options.js_enabled_only || options.js_enabled || options.js_meta_only;
-    if is_narrow || !options.account.is_empty() {
-        return status;
-    }
-    for pool in reporter.route_service.incomplete_pools() {
-        let (kind, error) = (HealthErrorKind::Connection, pool.to_string());
-        if pool.is_unhealthy() && status.status_code == 200 {
-            let errors = status.errors;
+    let mut add = |error: String, fails: bool| {
+        let kind = HealthErrorKind::Connection;
+        if fails && status.status_code == 200 {
+            let errors = std::mem::take(&mut status.errors);
             status = HealthStatus::failed(503, kind, error, options.details);
             status.errors.extend(errors);
         } else if options.details {
             status.errors.push(HealthError { kind, error, ..HealthError::default() });
         }
+    };
+    if options.leaf_remotes_connected {
+        for remote in reporter.bus.leafnodes.remotes().iter().filter(|remote| remote.down_since.is_some()) {
+            let RemoteState { address, account, .. } = remote;
+            add(format!("leafnode remote {address} of account {account:?} is not connected"), true);
+        }
+    }
+    // Probes use the narrower checks, and must not take both ends of a route out of service.
+    let is_narrow =
+        options.js_server_only || options.js_enabled_only || options.js_enabled || options.js_meta_only;
+    if !is_narrow && options.account.is_empty() {
+        for pool in reporter.route_service.incomplete_pools() {
+            add(pool.to_string(), pool.is_unhealthy());
+        }
     }
     status
 }
 
-/// Checks everything but the routes.
+/// Checks everything but the links to other servers.
 fn server(reporter: &Reporter, options: &HealthzOptions) -> HealthStatus {
     if let Some(status) = basics(reporter.bus.life(), reporter.recovery(), options) {
         return status;

@@ -208,6 +208,9 @@ pub struct HealthzOptions {
     /// Stop after checking the meta group.
     #[serde(skip_serializing_if = "is_zero")]
     pub js_meta_only: bool,
+    /// Also check that every enabled leafnode remote is connected.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub leaf_remotes_connected: bool,
     /// Only this account.
     #[serde(skip_serializing_if = "is_zero")]
     pub account: String,
@@ -230,6 +233,7 @@ impl HealthzOptions {
             js_enabled_only: query.boolean("js-enabled-only")?,
             js_server_only: query.boolean("js-server-only")?,
             js_meta_only: query.boolean("js-meta-only")?,
+            leaf_remotes_connected: query.boolean("leaf-remotes-connected")?,
             details: query.boolean("details")?,
             account: query.text("account").to_owned(),
             stream: query.text("stream").to_owned(),

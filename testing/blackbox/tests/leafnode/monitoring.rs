@@ -96,3 +96,23 @@ async fn the_system_account_sees_lists_and_kicks_leafnodes() {
         json!(["Authentication Failure", "Leafnode"])
     );
 }
+
+#[tokio::test]
+async fn the_health_check_fails_without_a_hub_only_on_request() {
+    let myelin = testkit::Target::myelin();
+    let mut hub = super::hub(&myelin, "", "", "").await;
+    let spoke = super::spoke(&myelin, "", super::remote(&hub, "", "")).await;
+    let path = "/healthz?leaf-remotes-connected=true&js-server-only=true";
+    let await_health = async |status: u16, text: &str| {
+        testkit::jetstream_cluster::recovers(text, async || {
+            let health = spoke.get(path).await;
+            if health.status == status && health.body.contains(text) { Ok(()) } else { Err(health.body) }
+        })
+        .await;
+    };
+    await_health(200, "ok").await;
+    assert_eq!(hub.get(path).await.status, 200);
+    hub.stop().await;
+    await_health(503, "is not connected").await;
+    assert_eq!(spoke.get("/healthz").await.status, 200);
+}
