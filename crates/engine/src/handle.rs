@@ -34,6 +34,7 @@ use crate::runtime::input::{
 use crate::runtime::kept_copies::KeptCopies;
 use crate::runtime::reply_audit::Audited;
 use crate::runtime::shared::Shared;
+use crate::storage::final_logs::FinalLogs;
 use crate::storage::recovery::{self, Recovered, StartError};
 use crate::storage::set_aside::{self, SetAsideCopy};
 
@@ -97,7 +98,8 @@ impl Engine {
         let mut machines = vec![named("meta", || Meta::new(shared, cluster, kept_copies, recovered))];
         let shared = Arc::clone(&self.shared);
         machines.push(named("api", || Api::new(shared)));
-        let resources = Arc::new(Resources::new(Arc::clone(&self.kept_copies)));
+        let final_logs = FinalLogs::load(&self.shared.storage);
+        let resources = Arc::new(Resources::new(Arc::clone(&self.kept_copies), final_logs));
         for number in 0..self.shared.mailboxes.shards.len() {
             let (shared, resources) = (Arc::clone(&self.shared), Arc::clone(&resources));
             machines.push(named(format!("shard-{number}"), move || Shard::new(number, shared, resources)));

@@ -159,6 +159,21 @@ impl Testbed {
         std::mem::replace(&mut self.cluster.servers[server].disk, empty)
     }
 
+    /// The conditions that the running servers report as needing an administrator.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let engines = self.cluster.servers.iter().filter_map(|server| server.engine());
+        engines.flat_map(|engine| engine.cluster().problems.clone()).collect()
+    }
+
+    /// Runs until the servers ask for the rescue of a stream, requests it, and runs until the stream has a leader.
+    pub(crate) fn rescue_stream(&mut self, stream: &str) {
+        let path = format!("STREAM.RESCUE.{stream}");
+        let asks = |bed: &mut Self| bed.problems().iter().any(|own| own.contains(&format!("{path} ")));
+        assert!(self.run_until(2 * TIMEOUT, asks), "{stream} does not ask for a rescue");
+        assert_eq!(self.api(self.first_serving(), ACCOUNT, &path, "")["error"], Value::Null);
+        assert!(self.run_until(TIMEOUT, |bed| bed.leader(stream).is_some()), "{stream} is not rescued");
+    }
+
     /// Resizes a server's volume so that `bytes` are free.
     pub(crate) fn leave_free(&mut self, server: usize, bytes: usize) {
         let server = &mut self.cluster.servers[server];

@@ -234,6 +234,18 @@ pub struct ServerEvacuate {
     pub temporary: bool,
 }
 
+/// Give up the earlier stores of a server, for its unreplicated streams. Myelin only.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename = "JSApiMetaServerRescueRequest")]
+pub struct ServerRescue {
+    /// Its name.
+    #[serde(rename = "peer")]
+    pub server: String,
+    /// When its present volume was created. A store that has started since then was on that volume, and is not given up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub volume_created: Option<Time>,
+}
+
 /// Let fewer servers decide.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename = "JSApiMetaRescueRequest")]

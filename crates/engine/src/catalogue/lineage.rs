@@ -69,6 +69,11 @@ impl Lineage {
         self.0.is_empty()
     }
 
+    /// Whether a peer has seen writes that the store lacks, which another copy of it may have.
+    pub(super) fn is_set_back(&self) -> bool {
+        self.0.iter().any(|run| run.position == WalPosition::WrittenOff)
+    }
+
     /// The newest runs of the store itself.
     pub(super) fn shown(&self) -> impl Iterator<Item = Boot> {
         newest(&self.0, SHOWN_MAX).iter().copied().filter(|run| run.position != WalPosition::WrittenOff)

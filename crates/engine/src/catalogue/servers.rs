@@ -130,6 +130,11 @@ impl Server {
         self.profile.boot == boot || self.lineage.shown().any(|run| run.id == boot)
     }
 
+    /// Whether its store was found to be truncated or an old copy, in one of its recent runs.
+    pub(crate) fn is_set_back(&self) -> bool {
+        self.lineage.is_set_back()
+    }
+
     pub(crate) fn is_active(&self) -> bool {
         self.state == ServerState::Active
     }

@@ -330,6 +330,7 @@ pub(crate) enum Change {
         server: String,
         is_temporary: bool,
     },
+    RescueServer(api::jetstream::request::ServerRescue),
     StepDown(Option<Placement>),
     FinalizeUpgrade,
 }

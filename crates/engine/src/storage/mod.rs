@@ -4,6 +4,7 @@ pub(crate) mod catalogue_file;
 pub(crate) mod discard;
 pub(crate) mod draft;
 pub(crate) mod evidence;
+pub(crate) mod final_logs;
 pub(crate) mod identity;
 pub(crate) mod layout;
 pub(crate) mod pace;

@@ -257,6 +257,14 @@ async fn a_connected_subscriber_gets_a_new_consumer_when_its_stream_loses_its_di
     cluster[host].kill().await;
     std::fs::remove_dir_all(cluster.store_dir(host)).unwrap();
     cluster[host].restart().await;
+    recovers("the streams of the lost disk are rescued", async || {
+        let health = cluster[host].get("/healthz?details=true").await;
+        for path in health.body.split(' ').filter_map(|word| word.strip_prefix("$JS.API.STREAM.RESCUE.")) {
+            cluster.try_api(other, &format!("STREAM.RESCUE.{path}"), &Value::Null).await?;
+        }
+        if health.status == 200 { Ok(()) } else { Err(health.body) }
+    })
+    .await;
     recovers("the consumer exists again", async || {
         let info = cluster.try_api(other, "STREAM.INFO.$MQTT_msgs", &Value::Null).await?;
         if info["state"]["consumer_count"] == 1 { Ok(()) } else { Err(info.to_string()) }

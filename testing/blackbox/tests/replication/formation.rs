@@ -70,7 +70,7 @@ async fn two_populated_stores_never_merge() {
 }
 
 #[tokio::test]
-async fn a_replaced_store_is_taken_back() {
+async fn an_unreplicated_stream_waits_until_its_store_is_taken_back() {
     let mut cluster = JetStreamCluster::start(&myelin(), 3).await;
     cluster.api(0, "STREAM.CREATE.S", &json!({"name": "S"})).await;
     publish(&cluster, 0, "S").await;
@@ -79,7 +79,8 @@ async fn a_replaced_store_is_taken_back() {
     cluster[at].stop().await;
     std::fs::rename(&store, &aside).unwrap();
     cluster[at].restart().await;
-    cluster.await_healthy().await;
+    await_health_error(&cluster, at, "request $JS.API.STREAM.RESCUE.S ").await;
+    assert_eq!(cluster[at].get("/healthz").await.status, 503);
     cluster[at].stop().await;
     std::fs::remove_dir_all(&store).unwrap();
     std::fs::rename(&aside, &store).unwrap();
@@ -87,7 +88,7 @@ async fn a_replaced_store_is_taken_back() {
     listener.subscribe("$JS.EVENT.ADVISORY.STREAM.DAMAGED.S", "1").await;
     cluster[at].restart().await;
     let advisory = listener.message().await.payload;
-    assert!(advisory.contains("it lacks the messages stored since then"), "{advisory}");
+    assert!(advisory.contains("continues from the copy") && !advisory.contains("lacks"), "{advisory}");
     cluster.await_healthy().await;
     recovers("the stream has its message again", async || {
         let info = cluster.try_api(at, "STREAM.INFO.S", &Value::Null).await?;
@@ -219,6 +220,13 @@ async fn empty_seed() -> JetStreamCluster {
 #[tokio::test]
 async fn an_empty_seed_founds_a_cluster_only_with_another_server() {
     let mut cluster = empty_seed().await;
+    // The manual names the narrower check for a seed that its peers wait for.
+    for (query, passes) in [("", false), ("js-enabled-only=true", true)] {
+        let url = format!("http://{}/healthz?{query}", cluster[0].monitoring_addr());
+        let check =
+            tokio::process::Command::new(testkit::broker()).args(["healthcheck", &url]).output().await;
+        assert_eq!(check.unwrap().status.success(), passes, "{url}");
+    }
     let other = seed_config("n1").replace("ROUTE", &format!("\"nats://{}\"", cluster[0].cluster_addr()));
     cluster.adopt(Builder::new(&myelin()).config(other).monitoring().start().await);
     cluster.await_healthy().await;

@@ -87,19 +87,27 @@ pub(super) fn successive_losses(random: &mut Random, plant: Option<Plant>) -> Ch
     Ok(())
 }
 
-/// One replica of a memory stream is down, and a second one restarts. The third still has every message.
+/// One replica of a memory stream is down, and a second one restarts. The third still has every message, but only a
+/// clean stop can prove that.
 pub(super) fn memory_restart(random: &mut Random, plant: Option<Plant>) -> Checked {
     let (mut bed, count) = (Testbed::seeded(3, random).planted(plant), 1 + random.index(50));
     let target = Target { via: 2, ..bed.create_led("S", 3, json!({"storage": "memory"}), random.index(3)) };
     bed.fill(&target, count, 100)?;
     bed.kill(0);
     bed.run_for(random.below(5 * SECOND));
-    if random.one_in(2) {
+    let has_crashed = random.one_in(2);
+    if has_crashed {
         bed.kill(1);
     } else {
+        // The followers may not have the last message yet.
+        bed.run_for(SECOND);
         bed.stop(1);
     }
     bed.start(1);
+    if has_crashed {
+        ensure!(!bed.accepts_within(&target, 2 * TAKEOVER_TIME), AckedLost, "S does not wait for n0");
+        bed.start(0);
+    }
     ensure!(bed.accepts_within(&target, 2 * TAKEOVER_TIME), NoProgress, "S has no leader");
     let held = bed.replicas("S").get(&2).map_or(0, |image| image.messages);
     ensure!(held > count as u64, AckedLost, "S holds {held} messages after {count} and a probe");

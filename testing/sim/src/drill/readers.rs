@@ -83,6 +83,9 @@ pub(super) fn unread_messages(random: &mut Random, plant: Option<Plant>) -> Chec
         }
         bed.run_for(random.below(5 * SECOND));
         bed.start(side);
+        if configs[side]["storage"] != "memory" {
+            bed.rescue_stream(stream);
+        }
     }
     // Until the reader has found a new interest stream, no consumer wants its messages.
     let must_wait = fault == "recreated" && configs[0]["retention"] == "interest";

@@ -55,7 +55,7 @@ pub(super) fn rollback(random: &mut Random, plant: Option<Plant>) -> Checked {
     Ok(())
 }
 
-/// A server starts once with an empty directory, and then with its volume again. Its unreplicated stream is back.
+/// A server starts once with an empty directory, and then with its volume again. Its unreplicated stream waits for that.
 pub(super) fn missing_volume(random: &mut Random, plant: Option<Plant>) -> Checked {
     let (mut bed, count) = (Testbed::seeded(3, random).planted(plant), 1 + random.index(50));
     bed.create_stream("ALONE", 1, placed_on(0));
@@ -66,6 +66,7 @@ pub(super) fn missing_volume(random: &mut Random, plant: Option<Plant>) -> Check
     let volume = bed.wipe(0);
     bed.start(0);
     bed.run_for(SECOND + random.below(15 * SECOND));
+    ensure!(!bed.accepts_within(&targets[0], SECOND), AckedLost, "ALONE does not wait for its volume");
     bed.stop(0);
     bed.cluster.servers[0].disk = volume;
     bed.start(0);

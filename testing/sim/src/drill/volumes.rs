@@ -191,8 +191,7 @@ impl<'a> Volumes<'a> {
                 continue;
             }
             let request = format!("STREAM.RESCUE.{name}");
-            let engines = self.bed.cluster.servers.iter().filter_map(|server| server.engine());
-            let problems = Vec::from_iter(engines.flat_map(|engine| engine.cluster().problems.clone()));
+            let problems = self.bed.problems();
             let is_asked = problems.iter().any(|problem| problem.contains(&request));
             ensure!(is_asked, Stuck, "{name} is down, and the servers report {problems:?}");
             self.bed.api(0, ACCOUNT, &request, "");

@@ -428,6 +428,7 @@ fn emptied(backups: &Backups) -> (Testbed, store::disk::fault::FaultDisk) {
     bed.run_for(2 * INTERVAL);
     let disk = bed.wipe(2);
     bed.start(2);
+    bed.rescue_stream("S");
     bed.run_for(2 * INTERVAL);
     publish(&mut bed, "S", "new");
     bed.run_for(2 * INTERVAL);
@@ -530,6 +531,7 @@ fn an_emptied_mirror_has_lost_what_its_origin_no_longer_has() {
         bed.run_for(INTERVAL);
         publish(&mut bed, "O", "new");
         bed.start(2);
+        bed.rescue_stream("S");
         bed.run_for(4 * INTERVAL);
         bed.api(0, ACCOUNT, "STREAM.DELETE.O", "");
         match kept_by_origin {
@@ -545,6 +547,7 @@ fn the_newest_point_is_the_default_again_when_the_lost_disk_returns() {
     bed.kill(2);
     bed.cluster.servers[2].disk = disk;
     bed.start(2);
+    bed.rescue_stream("S");
     bed.run_for(3 * INTERVAL);
     assert_eq!(bed.api(0, ACCOUNT, "STREAM.MSG.DELETE.S", json!({"seq": 1}))["success"], true);
     bed.run_for(2 * INTERVAL);

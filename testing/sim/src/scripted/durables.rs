@@ -1,5 +1,6 @@
 //! Durable consumers return with a stream that restarts empty.
 
+use api::jetstream::stream::Storage;
 use jetstream::{ClusterVersion, Feature};
 use serde_json::{Value, json};
 
@@ -31,7 +32,7 @@ fn publish(bed: &mut Testbed) -> Value {
     bed.wait(ticket)
 }
 
-/// Restarts the last server, with an empty disk if `wipes` is set.
+/// Restarts the last server, with an empty disk if `wipes` is set. The old disk is then given up.
 fn restart(bed: &mut Testbed, wipes: bool) {
     let server = bed.cluster.servers.len() - 1;
     bed.run_for(SECOND);
@@ -41,6 +42,10 @@ fn restart(bed: &mut Testbed, wipes: bool) {
         bed.kill(server);
     }
     bed.start(server);
+    let stream = bed.engine(0).directory().account(ACCOUNT).and_then(|account| account.stream(b"S"));
+    if wipes && stream.is_some_and(|own| own.config().storage == Storage::File) {
+        bed.rescue_stream("S");
+    }
     bed.run_for(10 * SECOND);
 }
 

@@ -372,14 +372,15 @@ mod memory_streams {
     use super::*;
 
     #[test]
-    fn an_intact_copy_serves_through_restarts_while_a_server_is_down() {
+    fn an_intact_copy_serves_through_clean_restarts_while_a_server_is_down() {
         let mut bed = Testbed::new(3);
         bed.create_stream("M", 3, json!({"storage": "memory"}));
         store(&mut bed, 0, "M", "x", 5);
         bed.kill(2);
         bed.run_for(3 * SECOND);
         for (restarted, last) in [(1, 6), (0, 7)] {
-            restart(&mut bed, restarted);
+            bed.stop(restarted);
+            bed.start(restarted);
             await_health(&mut bed);
             assert_eq!(store(&mut bed, 0, "M", "x", 1), last);
         }
@@ -413,6 +414,7 @@ mod memory_streams {
         cut_off(&mut bed, 2);
         (0..2).for_each(|server| bed.kill(server));
         (0..2).for_each(|server| bed.start(server));
+        bed.rescue_stream("M");
         assert_eq!(store(&mut bed, 0, "M", "new", 20), 20);
         bed.world().repair_links();
         await_health(&mut bed);
@@ -535,7 +537,7 @@ mod lost_servers {
     }
 
     #[test]
-    fn a_store_is_taken_back_after_a_start_without_it() {
+    fn a_store_is_taken_back_after_it_was_given_up() {
         let mut bed = Testbed::new(3);
         bed.create_stream("S", 3, json!({}));
         bed.create_stream("ONE", 1, json!({"placement": placed_on(2)}));
@@ -544,12 +546,14 @@ mod lost_servers {
         store_in_both(&mut bed, "before");
         let volume = bed.wipe(2);
         bed.start(2);
+        bed.rescue_stream("ONE");
         await_health(&mut bed);
         assert_eq!(store_in_both(&mut bed, "between"), [10, 5]);
 
         bed.kill(2);
         let stand_in = std::mem::replace(&mut bed.cluster.servers[2].disk, volume);
         bed.start(2);
+        bed.rescue_stream("ONE");
         await_health(&mut bed);
         assert_holds(&mut bed, "S", &[0, 1, 2], &[("before", 5), ("between", 5)]);
         assert_holds(&mut bed, "ONE", &[2], &[("before", 5)]);
@@ -558,6 +562,7 @@ mod lost_servers {
         bed.kill(2);
         bed.cluster.servers[2].disk = stand_in;
         bed.start(2);
+        bed.rescue_stream("ONE");
         await_health(&mut bed);
         assert_holds(&mut bed, "ONE", &[2], &[("between", 5)]);
     }
@@ -569,6 +574,7 @@ mod lost_servers {
         store(&mut bed, 0, "ONE", "old", 5);
         let volume = bed.wipe(2);
         bed.start(2);
+        bed.rescue_stream("ONE");
         await_health(&mut bed);
         bed.kill(4);
         bed.run_for(3 * SECOND);

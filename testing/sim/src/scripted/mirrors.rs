@@ -71,6 +71,7 @@ fn the_source_of_an_emptied_work_queue_takes_jobs_only_from_one_that_had_no_work
         bed.run_for(2 * SECOND);
         bed.wipe(2);
         bed.start(2);
+        bed.rescue_stream("W");
         bed.run_for(10 * SECOND);
         let ticket = bed.publish(0, "W", 3);
         assert_eq!(bed.wait(ticket)["seq"], 1);
@@ -90,6 +91,7 @@ fn resume_emptied_work_queue(filter: &str, left: u64) {
     bed.run_for(2 * SECOND);
     bed.wipe(2);
     bed.start(2);
+    bed.rescue_stream("W");
     bed.run_for(10 * SECOND);
     let ticket = bed.publish(0, "W", 3);
     assert_eq!(bed.wait(ticket)["seq"], 1);

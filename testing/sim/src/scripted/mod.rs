@@ -25,6 +25,7 @@ mod resources;
 mod room;
 mod schedules;
 mod shard;
+mod silent_stores;
 mod starts;
 mod transport;
 mod wal_damage;

@@ -223,6 +223,7 @@ fn a_stream_that_a_missing_volume_has_emptied_stays_on_its_server() {
     fill(&mut bed, 3, KIB);
     bed.wipe(0);
     bed.start(0);
+    (0..3).for_each(|number| bed.rescue_stream(&format!("S{number}")));
     configure(&mut bed, RUNNING);
     await_balance(&mut bed, 1);
     assert_eq!(counts(&mut bed).0, [3, 0, 0]);

@@ -133,7 +133,7 @@ pub(super) fn system_request(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str])
         ["ACCOUNT", _, ..]
             | ["META", "LEADER", "STEPDOWN"]
             | ["META", "RESCUE"]
-            | ["SERVER", "REMOVE" | "EVACUATE"]
+            | ["SERVER", "REMOVE" | "EVACUATE" | "RESCUE"]
     );
     match *tokens {
         ["INFO"] => ctx.answer::<response::AccountInfo>(outgoing, Err(refused)),
@@ -162,6 +162,10 @@ pub(super) fn system_request(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str])
                 Change::EvacuateServer { server: either(server, peer_id), is_temporary: temporary }
             });
             submit(ctx, outgoing, change, response::MetaServerEvacuate::done());
+        }
+        ["SERVER", "RESCUE"] => {
+            let change = ctx.required_body().map(Change::RescueServer);
+            submit(ctx, outgoing, change, response::MetaServerRemove::done());
         }
         ["ACCOUNT", "STREAM", ..] => stream_request(ctx, outgoing, tokens),
         _ => ctx.ignore(),

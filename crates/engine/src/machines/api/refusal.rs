@@ -75,7 +75,7 @@ pub(super) fn refuse(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str], error: 
         ["ACCOUNT", "PURGE", _] => fail::<response::AccountPurge>(ctx, outgoing, error),
         ["META", "LEADER", "STEPDOWN"] => fail::<response::MetaLeaderStepdown>(ctx, outgoing, error),
         ["META", "RESCUE"] => fail::<response::MetaRescue>(ctx, outgoing, error),
-        ["SERVER", "REMOVE"] => fail::<response::MetaServerRemove>(ctx, outgoing, error),
+        ["SERVER", "REMOVE" | "RESCUE"] => fail::<response::MetaServerRemove>(ctx, outgoing, error),
         ["SERVER", "EVACUATE"] => fail::<response::MetaServerEvacuate>(ctx, outgoing, error),
         _ => ctx.ignore(),
     }

@@ -121,7 +121,9 @@ pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
     }
     match *itinerary.path.split('.').collect::<Vec<_>>() {
         ["META", "RESCUE"] if account.is_system && itinerary.hops == 0 => to_best_catalogue(&view),
-        ["ACCOUNT", ..] | ["META", "LEADER", _] | ["SERVER", "REMOVE" | "EVACUATE"] => to_meta(Route::Here),
+        ["ACCOUNT", ..] | ["META", "LEADER", _] | ["SERVER", "REMOVE" | "EVACUATE" | "RESCUE"] => {
+            to_meta(Route::Here)
+        }
         ["BACKUP", _] | ["META", "UPGRADE", _] if account.is_system => to_meta(Route::Here),
         _ if account.is_system => Route::Here,
         ["INFO"] | ["STREAM", "NAMES" | "LIST"] => current_catalogue(),

@@ -103,7 +103,7 @@ pub(super) struct Planner<'a> {
 impl Planner<'_> {
     pub(super) fn decide(mut self, change: Change) -> Result<Decision, ApiError> {
         match change {
-            Change::Barrier | Change::StepDown(_) => Ok(Decision::default()),
+            Change::Barrier | Change::StepDown(_) | Change::RescueServer(_) => Ok(Decision::default()),
             Change::Stream { account, name, change } => self.change_stream(&account, &name, change),
             Change::PurgeAccount(account) => Ok(Decision {
                 commands: self.catalogue.streams(&account).map(delete).collect(),
@@ -371,8 +371,11 @@ impl Planner<'_> {
         let replicas = asset.assignment.replicas.iter().map(|id| id.node());
         let online: Vec<NodeId> = replicas.filter(|node| self.view.is_online(*node)).collect();
         // The new replicas of an unfinished move may be empty, and must not replace the only copies.
-        let origin =
-            asset.assignment.origin.as_deref().filter(|_| online.len() < asset.assignment.replicas.len());
+        let may_return = |origin: &&Origin| {
+            online.len() < asset.assignment.replicas.len()
+                && origin.nodes.iter().any(|node| self.catalogue.servers.is_active(*node))
+        };
+        let origin = asset.assignment.origin.as_deref().filter(may_return);
         if !online.iter().any(|node| origin.is_none_or(|origin| origin.nodes.contains(node))) {
             return Err(ErrorCode::STREAM_OFFLINE.into());
         }

@@ -2,41 +2,31 @@
 //! on its verdict.
 //!
 //! If one of two voters needs a snapshot, its longer log can keep the other from being elected. A new epoch
-//! then starts after 6 s without a leader, and loses nothing. A missing store holds back the new epoch of an
-//! R1 stream that is moving, and that of a stream with another replica on a removed server.
+//! then starts after 6 s without a leader, and loses nothing.
 //!
 //! After a fork, a reader that may have followed the discarded side goes back to the fork, or to the start if
 //! that is unknown. A rescued, rolled-back or emptied mirror shares all sequences with its old history,
 //! because it fetches its messages again.
 
-use std::time::Duration;
-
+use api::ApiError;
+use api::error::jetstream::ErrorCode;
+use api::jetstream::request::ServerRescue;
 use api::jetstream::stream::{Retention, Storage};
 use jetstream::Feature;
 use jetstream::stream::Rival;
 use multiraft::NodeId;
-use store::Timestamp;
 use store::stream::Damage;
 
 use super::context::Context;
-use super::decide::assign;
+use super::decide::{Decision, assign};
 use super::leader::Leader;
 use super::raft::MetaGroup;
 use crate::base::health::{Fault, Report};
-use crate::catalogue::{Asset, Assignment, ReplicaId, ServerState};
-use crate::peer::cluster::WaitingStream;
+use crate::catalogue::{Asset, Assignment, ReplicaId, Rescue, Server, ServerState};
+use crate::peer::cluster::{ClusterView, WaitingStream};
 use crate::peer::frame::Survivor;
-use crate::planning::quorum::{Candidate, Group, Medium, Removed, Verdict, Voter};
+use crate::planning::quorum::{Candidate, Group, Medium, Verdict, Voter};
 use crate::runtime::advisory;
-
-/// How long a memory stream with an intact copy waits for an offline replica, which may have more messages.
-const INTACT_COPY_WAIT: Duration = Duration::from_secs(10);
-/// How long it waits without an intact copy.
-const LAST_COPY_WAIT: Duration = Duration::from_secs(30);
-/// How long streams wait for a server that was offline when it was removed.
-const DEAD_SERVER_WAIT: Duration = Duration::from_secs(3);
-/// How long they wait for one that went offline afterwards. It may be restarting while its streams move away.
-const LEAVING_SERVER_WAIT: Duration = Duration::from_secs(60);
 
 /// Waiting streams that the health check names.
 const PROBLEMS_MAX: usize = 16;
@@ -45,65 +35,57 @@ const PROBLEMS_MAX: usize = 16;
 #[derive(Default)]
 struct Census<'a> {
     reports: Vec<(ReplicaId, &'a Survivor)>,
-    /// Replicas on offline members of the cluster, and for how long each has been offline.
-    offline: Vec<(ReplicaId, Duration)>,
-    /// The replicas on removed, offline servers, and whether the wait for each is over.
-    removed: Vec<(ReplicaId, bool)>,
-    /// The servers of voters whose stores were replaced, and may return.
+    /// The replicas on offline servers that may return.
+    offline: Vec<ReplicaId>,
+    /// The replicas on servers that were removed while they were offline.
+    removed: Vec<ReplicaId>,
+    /// The servers of voters whose stores were replaced or set back. The newer stores may return.
     missing: Vec<NodeId>,
 }
 
 impl<'a> Census<'a> {
     /// Returns `None` while the report of an online replica is missing.
-    fn take(leader: &'a Leader, asset: &Asset, now: Timestamp) -> Option<Self> {
-        let mut census = Self::default();
+    fn take(leader: &'a Leader, cx: &Context, asset: &Asset) -> Option<Self> {
+        let (mut census, servers) = (Self::default(), &leader.overlay().servers);
         for id in asset.assignment.replicas.iter().copied() {
-            let state = leader.overlay().servers.get(id.node()).map(|server| server.state);
-            match (state, leader.presence.offline_for(id.node())) {
-                (Some(ServerState::Active), Some(time)) => census.offline.push((id, time)),
-                (Some(ServerState::Removed(at)), Some(time)) => {
-                    let was_dead = now.saturating_sub(time).0 <= at;
-                    let wait = if was_dead { DEAD_SERVER_WAIT } else { LEAVING_SERVER_WAIT };
-                    census.removed.push((id, time >= wait));
-                }
+            let went_offline = leader.presence.offline_since(id.node());
+            let went_offline =
+                went_offline.map(|since| cx.now.wall.saturating_sub(cx.now.monotonic.saturating_sub(since)));
+            match (servers.get(id.node()).map(|server| server.state), went_offline) {
                 (Some(ServerState::Replaced) | None, _) => {}
+                // The removal of a running server asks to move its streams, and gives up none.
+                (Some(ServerState::Removed(at)), Some(time)) if time.0 <= at => census.removed.push(id),
+                (_, Some(_)) => census.offline.push(id),
                 (_, None) => census.reports.push((id, leader.stranded.get(asset, id)?)),
             }
         }
         let voters = voter_sets(&census.reports).iter().flatten().map(|id| id.node());
         let origin = asset.assignment.origin.iter().flat_map(|origin| origin.nodes.iter().copied());
-        census
-            .missing
-            .extend(voters.chain(origin).filter(|node| leader.overlay().servers.is_replaced(*node)));
+        census.missing.extend(voters.chain(origin).filter(|node| servers.is_replaced(*node)));
+        // An unreplicated stream has no other voter that would know of its store.
+        let has_last_copy = census.reports.iter().any(|(id, own)| {
+            own.log.is_some_and(|(epoch, ..)| epoch >= asset.assignment.epoch)
+                && !servers.get(id.node()).is_some_and(Server::is_set_back)
+        });
+        if asset.config.num_replicas <= 1 && census.removed.is_empty() && !has_last_copy {
+            census.missing.extend(census.reports.iter().map(|(id, _)| id.node()));
+        }
         Some(census)
     }
 
-    /// Whether the stream may continue without its offline replicas.
-    fn may_skip_offline(&self, asset: &Asset) -> bool {
-        let Some(shortest) = self.offline.iter().map(|(_, time)| *time).min() else { return true };
-        let is_offline = |id: &&ReplicaId| self.offline.iter().any(|(own, _)| own == *id);
-        // A server that another replica still hears is only cut off from the meta leader, and keeps its messages.
-        if self.reports.iter().flat_map(|(_, survivor)| &survivor.reachable).any(|id| is_offline(&id)) {
-            return false;
-        }
-        // A majority that is only cut off from the meta leader still serves.
-        let lacks_majority =
-            |voters: &Vec<ReplicaId>| 2 * voters.iter().filter(is_offline).count() < voters.len();
-        let (assignment, voter_sets) = (&asset.assignment, voter_sets(&self.reports));
-        let wait = if assignment.is_forked {
-            Some(LAST_COPY_WAIT)
-        } else if voter_sets.is_empty() {
-            // Replicas that have not joined for another reason than a restart say nothing about the voters.
-            let newest = self.offline.iter().map(|(id, _)| id.peer().serial()).max();
-            let have_restarted = self.reports.iter().all(|(id, _)| Some(id.peer().serial()) > newest);
-            (have_restarted && assignment.origin.is_none()).then_some(LAST_COPY_WAIT)
-        } else {
-            let has_intact_copy = self.reports.iter().any(|(_, survivor)| survivor.is_intact);
-            Some(if has_intact_copy { INTACT_COPY_WAIT } else { LAST_COPY_WAIT })
-        };
-        asset.config.storage == Storage::Memory
-            && voter_sets.iter().chain([&assignment.replicas]).all(lacks_majority)
-            && wait.is_some_and(|wait| shortest >= wait)
+    /// Whether the voter has stopped cleanly with no entry that the best copy lacks, and that copy is an intact voter's.
+    fn vouches(&self, id: ReplicaId) -> bool {
+        let final_log =
+            self.reports.iter().find_map(|(_, own)| own.final_log.filter(|log| log.replica == id));
+        let best = self.reports.iter().max_by_key(|(_, own)| (own.log, own.is_intact));
+        // A server that another replica hears is only cut off from the meta leader, and Raft needs no help.
+        let mut heard = self.reports.iter().flat_map(|(_, own)| &own.reachable);
+        final_log.zip(best).is_some_and(|(final_log, (best_id, best))| {
+            best.is_intact
+                && best.log >= final_log.end
+                && voter_sets(&self.reports).iter().all(|set| set.contains(best_id))
+                && !heard.any(|other| self.offline.contains(other))
+        })
     }
 
     /// The state of the replica that voted under this id.
@@ -115,22 +97,21 @@ impl<'a> Census<'a> {
         let would_vote = |own: &Survivor| {
             own.held_log.zip(best).is_some_and(|(held, best)| held.0 == best.0 && held <= best)
         };
-        let mut offline = self.offline.iter().map(|(id, _)| id).chain(self.removed.iter().map(|(id, _)| id));
         match self.reports.iter().find(|(own, _)| *own == id) {
             Some((_, own)) if own.is_sound => Voter::Sound,
             Some((_, own)) if own.is_intact || would_vote(own) => Voter::Intact,
             Some(_) => Voter::Damaged,
             None if self.reports.iter().any(|(_, own)| own.former_id == Some(id)) => Voter::Returned,
             None if self.missing.contains(&id.node()) => Voter::Missing,
-            None if offline.any(|own| *own == id) => Voter::Offline,
+            None if self.offline.contains(&id) || self.removed.contains(&id) => Voter::Offline,
+            None if self.vouches(id) => Voter::Vouching,
             None => Voter::Reset,
         }
     }
 
     fn decide(&self, cx: &Context, asset: &Asset) -> Verdict<(ReplicaId, &'a Survivor)> {
         let view = cx.shared.cluster.load();
-        let is_ephemeral =
-            |id: &ReplicaId| view.servers.get(&id.node()).is_some_and(|server| server.is_ephemeral);
+        let is_ephemeral = |id: &ReplicaId| is_in_ephemeral_cluster(&view, id.node());
         let candidate = |&(id, own): &(ReplicaId, &'a Survivor)| Candidate {
             id: (id, own),
             log: own.log.map(|log| (log, own.is_intact)),
@@ -142,32 +123,65 @@ impl<'a> Census<'a> {
             candidates: self.reports.iter().map(candidate).collect(),
             // The catalogue keeps the remaining replicas from the lost ones, and a copy of an earlier epoch is not complete.
             is_half_enough: true,
-            awaits_server: !self.may_skip_offline(asset),
+            awaits_server: !self.offline.is_empty(),
             has_missing_store: !self.missing.is_empty(),
-            removed: match self.removed.iter().all(|(_, is_over)| *is_over) {
-                _ if self.removed.is_empty() => Removed::None,
-                true => Removed::GivenUp,
-                false => Removed::Awaited,
-            },
+            has_removed_server: !self.removed.is_empty(),
             medium: match asset.config.storage {
                 Storage::Memory => Medium::Memory,
                 Storage::File if self.reports.iter().all(|(id, _)| is_ephemeral(id)) => Medium::Ephemeral,
                 Storage::File => Medium::Persistent,
             },
             is_unreplicated: asset.config.num_replicas <= 1,
-            has_several_replicas: asset.assignment.replicas.len() > 1,
             rescue: asset.assignment.rescue,
         };
         group.decide()
     }
+
+    /// The server of an unreplicated stream that waits for nothing but another store of that server.
+    fn awaited_store(&self, leader: &Leader, cx: &Context, asset: &Asset) -> Option<NodeId> {
+        let Assignment { origin, replicas, is_forked, .. } = &*asset.assignment;
+        let node = match (origin.as_deref().map(|origin| &origin.nodes[..]), &replicas[..]) {
+            (Some([source]), _) => leader.overlay().servers.successor(*source),
+            (None, [only]) => only.node(),
+            _ => return None,
+        };
+        let waits = self.offline.is_empty() && matches!(self.decide(cx, asset), Verdict::AwaitStores);
+        (waits && !is_forked && asset.config.num_replicas <= 1).then_some(node)
+    }
+
+    /// What the stream waits for, as a remedy. `None` if it needs no administrator, or only its servers to run.
+    fn awaited(&self, cx: &Context, asset: &Asset) -> Option<String> {
+        let view = cx.shared.cluster.load();
+        let is_removed = |id: &ReplicaId| view.servers.get(&id.node()).is_some_and(|own| own.is_removed);
+        let start = |id: &ReplicaId| format!("start server {:?}", view.server_name(id.node()));
+        match self.decide(cx, asset) {
+            _ if asset.assignment.is_forked => self.offline.first().map(start),
+            Verdict::Elect | Verdict::Continue { .. } => None,
+            _ if asset.config.storage == Storage::Memory => self.offline.first().map(start),
+            Verdict::AwaitServer => self.offline.iter().find(|id| is_removed(id)).map(start),
+            Verdict::AwaitStores => Some(match self.reports[..] {
+                [(id, _)] if self.offline.is_empty() => format!("{} with its newest store", start(&id)),
+                _ => "start its servers with their newest stores".to_owned(),
+            }),
+        }
+    }
+}
+
+/// Whether all online servers of this one's cluster have ephemeral stores. A single one may only lack its volume.
+fn is_in_ephemeral_cluster(view: &ClusterView, node: NodeId) -> bool {
+    view.servers.get(&node).is_some_and(|own| {
+        let mut members =
+            view.servers.values().filter(|other| other.is_online && other.cluster == own.cluster);
+        own.is_ephemeral && members.all(|other| other.is_ephemeral)
+    })
 }
 
 /// Starts a new epoch if every replica that is waited for has reported, and the rules allow it.
 pub(super) fn refound(leader: &Leader, cx: &mut Context, asset: &Asset) -> Option<Assignment> {
-    let census = Census::take(leader, asset, cx.now.wall)?;
+    let census = Census::take(leader, cx, asset)?;
     let is_forked = asset.assignment.is_forked;
     let ((id, survivor), may_lose) = if is_forked {
-        (choose_history(&census.reports).filter(|_| census.may_skip_offline(asset))?, true)
+        (choose_history(&census.reports).filter(|_| census.offline.is_empty())?, true)
     } else {
         let Verdict::Continue { from, may_lose } = census.decide(cx, asset) else { return None };
         (from, may_lose)
@@ -216,28 +230,70 @@ pub(super) fn refound(leader: &Leader, cx: &mut Context, asset: &Asset) -> Optio
     Some(next)
 }
 
-/// The first file streams that will not get a leader until an administrator acts.
+/// The streams that have no leader and are changing, with the state of their replicas.
+fn stranded<'a>(leader: &'a Leader, cx: &'a Context) -> impl Iterator<Item = (&'a Asset, Census<'a>)> {
+    let assets = leader.stranded.groups().filter_map(|group| leader.overlay().group(group));
+    let unsettled = assets.filter(|asset| !asset.assignment.is_settled);
+    unsettled.filter_map(|asset| Some((&**asset, Census::take(leader, cx, asset)?)))
+}
+
+/// The first streams that will not get a leader until an administrator acts.
 pub(super) fn waiting_streams(leader: &Leader, cx: &Context) -> Vec<WaitingStream> {
-    let describe = |asset: &Asset| {
-        let census = Census::take(leader, asset, cx.now.wall)?;
-        let awaited = if asset.assignment.is_forked {
-            let (id, _) = census.offline.first()?;
-            format!("start server {:?}", cx.shared.cluster.load().server_name(id.node()))
-        } else if matches!(census.decide(cx, asset), Verdict::AwaitStores) {
-            "start its servers with their newest stores".to_owned()
-        } else {
-            return None;
-        };
+    let waiting = stranded(leader, cx).filter_map(|(asset, census)| {
+        Some((asset, census.awaited(cx, asset)?, census.awaited_store(leader, cx, asset)))
+    });
+    let waiting = Vec::from_iter(waiting.take(PROBLEMS_MAX));
+    let describe = |(asset, awaited, store): &(&Asset, String, Option<NodeId>)| {
         let (account, name) = (&asset.account, &asset.config.name);
+        let shared = store.filter(|_| waiting.iter().filter(|(.., other)| other == store).count() > 1);
+        let for_all = shared.map_or_else(String::new, |node| {
+            format!(
+                ". $JS.API.SERVER.RESCUE with peer {:?}, in the system account, does that for all unreplicated streams \
+                 of this server",
+                cx.shared.cluster.load().server_name(node)
+            )
+        });
         let problem = format!(
             "stream '{account} > {name}' waits for a copy that may have more messages; {awaited}. Only if that is \
-             impossible, request $JS.API.STREAM.RESCUE.{name} in its account, which can lose acknowledged messages"
+             impossible, request $JS.API.STREAM.RESCUE.{name} in its account, which can lose acknowledged \
+             messages{for_all}"
         );
-        Some(WaitingStream { nodes: asset.assignment.replicas.iter().map(|id| id.node()).collect(), problem })
+        WaitingStream { nodes: asset.assignment.replicas.iter().map(|id| id.node()).collect(), problem }
     };
-    let stranded = leader.stranded.groups().filter_map(|group| leader.overlay().group(group));
-    let waiting = stranded.filter(|own| own.config.storage == Storage::File && !own.assignment.is_settled);
-    waiting.filter_map(|asset| describe(asset)).take(PROBLEMS_MAX).collect()
+    waiting.iter().map(describe).collect()
+}
+
+/// `SERVER.RESCUE`: lets the unreplicated streams that wait for another store of this server continue without it.
+pub(super) fn give_up_stores(
+    leader: &Leader,
+    cx: &Context,
+    request: &ServerRescue,
+) -> Result<Decision, ApiError> {
+    let (name, servers) = (&request.server, &leader.overlay().servers);
+    let node = leader.planner(cx).active_server(name)?;
+    if let Some(created) = request.volume_created {
+        let is_earlier = |own: &&Server| own.node != node && servers.successor(own.node) == node;
+        let last_start = servers.iter().filter(is_earlier).map(|own| own.profile.started).max();
+        if last_start.is_none_or(|start| i128::from(start) >= created.unix_nanos())
+            || servers.get(node).is_some_and(Server::is_set_back)
+        {
+            return Err(ErrorCode::CLUSTER_RESCUE.because(format!(
+                "the missing store of server {name:?} may be on its present volume; mount that, or omit volume_created"
+            )));
+        }
+    }
+    let waiting =
+        stranded(leader, cx).filter(|(asset, census)| census.awaited_store(leader, cx, asset) == Some(node));
+    let commands = Vec::from_iter(waiting.map(|(asset, _)| {
+        assign(asset, Assignment { rescue: Rescue::IfMajorityLost, ..Assignment::clone(&asset.assignment) })
+    }));
+    if !commands.is_empty() {
+        tracing::warn!(
+            "JetStream gives up the missing store of server {name:?} for {} streams",
+            commands.len()
+        );
+    }
+    Ok(Decision { commands, ..Decision::default() })
 }
 
 /// Gives the unreplicated memory streams of a restarted server a new epoch, if they ever had other replicas.

@@ -2,7 +2,7 @@
 //!
 //! One server founds a cluster alone, and all others join it as learners. A populated store always founds, so
 //! a standalone server grows into a cluster with its data. Clusters never merge, but one without streams gives
-//! way to another.
+//! way to another. So does the [survivor of an ephemeral one](super::wiped_majority::gives_way).
 //!
 //! A gateway that announces no Myelin JetStream in this domain gets 2 s to show one. An empty leafnode that
 //! may extend its hub's domain founds a cluster only once the hub turns out to have another domain or to be

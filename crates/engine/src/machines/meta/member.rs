@@ -19,7 +19,7 @@ use super::peers::Peers;
 use super::raft::{MetaGroup, report_failure, write_catalogue};
 use super::reconcile::{Desired, Streams};
 use super::upgrade::Upgrade;
-use crate::catalogue::{Amnesia, Boot, Command, RESCUE_GAP, Rescue};
+use crate::catalogue::{Amnesia, Boot, Catalogue, Command, RESCUE_GAP, Rescue};
 use crate::peer::frame::{Admission, Hello};
 use crate::runtime::input::LEADER_IS_KNOWN;
 use crate::runtime::shared::Shared;
@@ -149,15 +149,20 @@ impl Member {
         }
     }
 
-    /// Leaves a cluster that has no streams, to join another. Returns false if the store cannot be written.
+    /// Sets all file streams aside, so that the server can leave its cluster. Returns true once none is left.
+    pub(super) fn set_aside_streams(&mut self, cx: &Context) -> bool {
+        !self.streams.has_orphans()
+            && self.with_streams(cx, |streams, desired| {
+                streams.set_aside_lost_streams(desired, &Catalogue::default())
+            })
+    }
+
+    /// Leaves a cluster of which it has no streams, to join another. Returns false if the store cannot be written.
     pub(super) fn abandon(&mut self, cx: &mut Context) -> bool {
         if !self.drop_catalogue(cx) {
             return false;
         }
-        tracing::info!(
-            "JetStream is leaving cluster {:016x}, which has no streams, for another one",
-            self.identity.cluster
-        );
+        tracing::info!("JetStream is leaving cluster {:016x} for another one", self.identity.cluster);
         self.identity =
             OwnIdentity::new(Identity::standalone(cx.shared.host.random(), self.identity.boot), false);
         true

@@ -330,6 +330,15 @@ impl Meta {
         if self.heard_epochs.is_superseded(&self.member) {
             return;
         }
+        if wiped_majority::gives_way(&self.cx, &self.member, &self.peers) {
+            if self.member.set_aside_streams(&self.cx) && self.abandon() {
+                tracing::warn!(
+                    "JetStream: the servers that replaced this cluster's majority have created another cluster, which \
+                     this server joins; its file streams are set aside, and its memory streams are gone"
+                );
+            }
+            return;
+        }
         let Some(reason) = wiped_majority::rescue_reason(&self.cx, &self.member, &self.peers) else { return };
         match self.rescue(Rescue::No) {
             Ok(()) => tracing::warn!("JetStream: {reason}"),
@@ -373,15 +382,22 @@ impl Meta {
     fn form_cluster(&mut self) {
         match Formation::new(&self.cx, &self.member, &self.peers).next_step() {
             Some(Step::Found) => self.member.found(&mut self.cx),
-            Some(Step::Abandon) if self.member.abandon(&mut self.cx) => {
-                self.peers.all.clear();
-                self.heard_epochs.reset(&self.member, &self.peers);
-            }
+            Some(Step::Abandon) => _ = self.abandon(),
             Some(Step::NotePeers) => {
                 self.member.identity.change(&self.cx.shared, |identity| identity.has_peers = true);
             }
-            Some(Step::Abandon) | None => {}
+            None => {}
         }
+    }
+
+    /// Returns false if the store cannot be written.
+    fn abandon(&mut self) -> bool {
+        let has_left = self.member.abandon(&mut self.cx);
+        if has_left {
+            self.peers.all.clear();
+            self.heard_epochs.reset(&self.member, &self.peers);
+        }
+        has_left
     }
 
     fn publish_view(&mut self) {
@@ -434,7 +450,10 @@ impl Meta {
                 (Some(leader), change) => {
                     streams.sum_remote_usage(&cx.shared);
                     let stream = queue::stream_of(&change);
-                    let decision = leader.planner(cx).decide(change);
+                    let decision = match change {
+                        Change::RescueServer(request) => epochs::give_up_stores(leader, cx, &request),
+                        change => leader.planner(cx).decide(change),
+                    };
                     if let Some(draft) = leader.execute(cx, group, decision, stream, respond) {
                         streams.add_draft(draft);
                     }

@@ -32,8 +32,13 @@ impl Presence {
         self.servers.get(&node).filter(|(is_online, _)| *is_online).map(|(_, since)| self.now - *since)
     }
 
+    /// The monotonic time at which the server went offline. `None` if it is online or unknown.
+    pub(super) fn offline_since(&self, node: NodeId) -> Option<Duration> {
+        self.servers.get(&node).filter(|(is_online, _)| !*is_online).map(|(_, since)| *since)
+    }
+
     /// `None` if the server is online or unknown.
     pub(super) fn offline_for(&self, node: NodeId) -> Option<Duration> {
-        self.servers.get(&node).filter(|(is_online, _)| !*is_online).map(|(_, since)| self.now - *since)
+        self.offline_since(node).map(|since| self.now - since)
     }
 }

@@ -8,7 +8,7 @@ use super::member::Member;
 use super::peers::{Peer, Peers};
 use crate::catalogue::{Catalogue, Rescue, Server, ServerState};
 use crate::peer::frame::Hello;
-use crate::planning::quorum::{Candidate, Group, Medium, Removed, Verdict, Voter};
+use crate::planning::quorum::{Candidate, Group, Medium, Verdict, Voter};
 
 /// Ticks for which all servers have to be connected.
 const CONNECTED_TICKS: u64 = 30;
@@ -109,10 +109,9 @@ impl<'a> Census<'a> {
             awaits_server: has(Voter::Offline)
                 || !others().all(|server| self.hello(server).is_some_and(|hello| is_known(server, hello))),
             has_missing_store: has(Voter::Missing),
-            removed: Removed::None,
+            has_removed_server: false,
             medium: if are_ephemeral || is_volatile() { Medium::Ephemeral } else { Medium::Persistent },
             is_unreplicated: false,
-            has_several_replicas: true,
             rescue: Rescue::No,
             voters,
         }
@@ -161,6 +160,20 @@ pub(super) fn rescue_reason(cx: &Context, member: &Member, peers: &Peers) -> Opt
         }),
         _ => None,
     }
+}
+
+/// Whether this server leaves its cluster for one that the successors of its lost majority have founded and filled, as
+/// they do if their routes do not name this server.
+pub(super) fn gives_way(cx: &Context, member: &Member, peers: &Peers) -> bool {
+    let Some(census) = Census::take(cx, member, peers) else { return false };
+    let is_in_other_cluster = |server: &&Server| {
+        let hello = census.hello(server).filter(|hello| hello.profile.store != server.profile.store);
+        hello
+            .is_some_and(|hello| hello.is_populated && ![0, member.identity.cluster].contains(&hello.cluster))
+    };
+    member.group.catalogue.servers.electorate().iter().any(is_in_other_cluster)
+        && !is_pinned(cx, peers)
+        && census.group().gives_way()
 }
 
 /// Whether the others may replace a majority and continue without an administrator.

@@ -38,8 +38,8 @@ mod wal_queue;
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use jetstream::Stream;
@@ -59,6 +59,7 @@ use crate::runtime::input::{
     ControlInput, Inspect, MetaInput, PeerEvent, ShardInput, ShardView, StreamInput, WalEvent,
 };
 use crate::runtime::shared::Shared;
+use crate::storage::final_logs;
 use context::{Context, Phase};
 use long_work::LongWork;
 use maintenance::Maintenance;
@@ -99,6 +100,8 @@ pub(crate) struct Shard {
     next_tick: Duration,
     /// When a shard that is stopping gives up the work that runs in steps.
     steps_until: Option<Duration>,
+    /// Alive while a job saves the final logs of the memory streams.
+    final_logs_job: Weak<()>,
 }
 
 impl Shard {
@@ -118,6 +121,7 @@ impl Shard {
             is_small_turn: false,
             next_tick: Duration::ZERO,
             steps_until: None,
+            final_logs_job: Weak::new(),
         }
     }
 
@@ -344,6 +348,7 @@ impl Shard {
         }
         if cx.phase == Phase::Flushing && cx.wal.is_flushed() && cx.agenda.applying.is_empty() {
             cx.phase = Phase::Checkpointing;
+            self.save_final_logs();
             self.replicas.for_each(
                 |_| true,
                 |replica, cx| {
@@ -359,10 +364,28 @@ impl Shard {
                 },
             );
         }
-        if self.replicas.cx.phase == Phase::Checkpointing && self.replicas.cx.jobs == 0 {
+        let has_jobs = self.replicas.cx.jobs > 0 || self.final_logs_job.strong_count() > 0;
+        if self.replicas.cx.phase == Phase::Checkpointing && !has_jobs {
             self.write_wal();
             self.replicas.cx.phase = Phase::Finished;
         }
+    }
+
+    /// A shard that is stopping takes no Raft message, so its replicas acknowledge nothing beyond these records.
+    fn save_final_logs(&mut self) {
+        let cx = &self.replicas.cx;
+        let record = |own: &Replica| Some(final_logs::Record::new(&own.local.asset, own.final_log(cx)?));
+        let records = Vec::from_iter(self.replicas.iter().filter_map(record));
+        if records.is_empty() {
+            return;
+        }
+        let (shared, resources, running) = (Arc::clone(&cx.shared), Arc::clone(&cx.resources), Arc::new(()));
+        self.final_logs_job = Arc::downgrade(&running);
+        cx.shared.host.spawn(Box::new(move || {
+            resources.final_logs.save(&shared.storage, records);
+            drop(running);
+            shared.mailboxes.post_to_shards(|| ShardInput::Wake);
+        }));
     }
 
     /// Streams hold back their own messages. This is the last resort, for the input that never waits in a backlog.

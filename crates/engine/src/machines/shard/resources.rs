@@ -9,6 +9,7 @@ use crate::base::cold_reads::ColdReads;
 use crate::base::memory::WorkingMemory;
 use crate::runtime::kept_copies::KeptCopies;
 use crate::runtime::reservations::Reservations;
+use crate::storage::final_logs::FinalLogs;
 
 pub(crate) struct Resources {
     pub(super) reservations: Reservations,
@@ -18,16 +19,18 @@ pub(crate) struct Resources {
     pub(super) closed: Closed,
     /// The shards add to this list. The meta machine drops what a person has removed.
     pub(super) kept_copies: Arc<KeptCopies>,
+    pub(super) final_logs: FinalLogs,
 }
 
 impl Resources {
-    pub(crate) fn new(kept_copies: Arc<KeptCopies>) -> Self {
+    pub(crate) fn new(kept_copies: Arc<KeptCopies>, final_logs: FinalLogs) -> Self {
         Self {
             reservations: Reservations::default(),
             memory: WorkingMemory::default(),
             cold_reads: Default::default(),
             closed: Closed::default(),
             kept_copies,
+            final_logs,
         }
     }
 }

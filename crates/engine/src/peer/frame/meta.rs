@@ -13,6 +13,7 @@ use crate::base::disk_state::DiskState;
 use crate::base::room::{Footprint, Room};
 use crate::catalogue::{Amnesia, Boot, DurablesChange, Fork, Lineage, Profile, ReplicaId, Sighting};
 use crate::directory::ConsumersByTier;
+use crate::planning::quorum::FinalLog;
 use crate::planning::rebalancing::Offer;
 
 /// The periodic heartbeat between two servers. It also carries discovery and admission.
@@ -241,6 +242,9 @@ pub(crate) struct Survivor {
     /// The id that it had before its store went missing. It still has every entry that it acknowledged under that id.
     #[serde(default)]
     pub(crate) former_id: Option<ReplicaId>,
+    /// In a memory stream: its log from before a clean restart. Absent from releases that do not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) final_log: Option<FinalLog>,
 }
 
 /// Sent by a stream's leader to the servers that have no replica.

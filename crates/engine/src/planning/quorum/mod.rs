@@ -1,17 +1,29 @@
 //! The policy for founding a cluster, and for continuing a Raft group that has lost its quorum.
 //!
 //! The catalogue and the streams share it. A group continues by starting a new *epoch* from one copy. That happens
-//! without a request only if nothing can be lost, or if the group never promised to survive what has happened.
+//! without a request only if the copy is provably complete, or if no store that may hold more can return.
 //!
-//! The policy uses no history. A survivor cannot tell whether two servers were away, or served without it before they
+//! The policy uses no timers and no history. A survivor cannot tell whether two servers were away, or served without it before they
 //! lost their stores; see `docs/decisions/0016-lost-majority.md`.
 
 #[cfg(test)]
 mod model;
 #[cfg(test)]
+mod replica_model;
+#[cfg(test)]
 mod tests;
 
-use crate::catalogue::Rescue;
+use serde::{Deserialize, Serialize};
+
+use crate::catalogue::{ReplicaId, Rescue};
+
+/// The end of a memory replica's log at a clean stop. It has acknowledged no later entry under that id.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct FinalLog {
+    pub(crate) replica: ReplicaId,
+    /// Epoch, last term and last index. `None` if it was empty.
+    pub(crate) end: Option<(u32, u64, u64)>,
+}
 
 /// What is known about one voter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,6 +36,8 @@ pub(crate) enum Voter {
     Damaged,
     /// It has those entries, but has lost its id while its store was missing.
     Returned,
+    /// It has lost its entries in a clean restart, and had none that the best copy lacks. That copy is a voter's.
+    Vouching,
     /// Its store has lost entries, so it has given up its id.
     Reset,
     /// Its server runs with another store.
@@ -35,6 +49,10 @@ pub(crate) enum Voter {
 impl Voter {
     fn can_vote(self) -> bool {
         matches!(self, Self::Sound | Self::Intact | Self::Damaged)
+    }
+
+    fn may_vote(self) -> bool {
+        self.can_vote() || self == Self::Offline
     }
 
     fn is_complete(self) -> bool {
@@ -51,15 +69,6 @@ pub(crate) enum Medium {
     Ephemeral,
     /// Both. A missing store may return.
     Persistent,
-}
-
-/// The replicas on servers that an administrator has removed, and that are offline.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Removed {
-    None,
-    /// One of them may only be restarting.
-    Awaited,
-    GivenUp,
 }
 
 /// A replica that a new epoch could start from.
@@ -83,13 +92,13 @@ pub(crate) struct Group<Id, Log> {
     pub(crate) is_half_enough: bool,
     /// A server that may have a copy has not reported.
     pub(crate) awaits_server: bool,
+    /// A server runs with another store than the one that had its replica, or with an older copy of that store.
     pub(crate) has_missing_store: bool,
-    pub(crate) removed: Removed,
+    /// An administrator has removed a replica's server while it was offline, and so has given up its copy.
+    pub(crate) has_removed_server: bool,
     pub(crate) medium: Medium,
     /// It is configured with one replica.
     pub(crate) is_unreplicated: bool,
-    /// It has more than one, as an unreplicated stream does during a move.
-    pub(crate) has_several_replicas: bool,
     /// What an administrator has allowed.
     pub(crate) rescue: Rescue,
 }
@@ -114,32 +123,44 @@ impl<Id: Copy, Log: Ord + Copy> Group<Id, Log> {
         if self.has_majority(|voter| if is_forced { voter == Voter::Sound } else { voter.can_vote() }) {
             return Verdict::Elect;
         }
-        let is_lossless = self.is_half_enough && self.has_half(Voter::is_complete);
+        let is_proven = self.is_best_copy_proven();
+        let is_lossless = is_proven || self.is_half_enough && self.has_half(Voter::is_complete);
+        let may_continue = is_proven || !self.awaits_server && (is_lossless || self.may_lose());
         let candidates = self.candidates.iter().filter(|own| own.is_complete || !is_lossless);
-        let best = candidates.max_by_key(|own| (own.log, own.is_complete));
-        if let Some(best) = best.filter(|_| !self.awaits_server && (is_lossless || self.may_lose())) {
-            return Verdict::Continue { from: best.id, may_lose: !is_lossless };
-        }
-        let may_elect_later =
-            self.voters.is_empty() || self.has_majority(|voter| voter.can_vote() || voter == Voter::Offline);
-        if self.awaits_server && may_elect_later || self.removed == Removed::Awaited {
-            Verdict::AwaitServer
-        } else {
-            Verdict::AwaitStores
+        match candidates.max_by_key(|own| (own.log, own.is_complete)) {
+            Some(best) if may_continue => Verdict::Continue { from: best.id, may_lose: !is_lossless },
+            _ if self.awaits_server && (self.voters.is_empty() || self.may_elect_later()) => {
+                Verdict::AwaitServer
+            }
+            _ => Verdict::AwaitStores,
         }
     }
 
-    /// Whether acknowledged data may be given up.
+    /// Whether the catalogue is given up for another cluster, which the successors of its missing stores have founded.
+    /// Those servers never join this one, so it could not heal.
+    pub(crate) fn gives_way(&self) -> bool {
+        self.medium == Medium::Ephemeral && self.has_missing_store && !self.may_elect_later()
+    }
+
+    /// Whether the best copy has every committed entry, whatever the offline servers hold. A majority of the voters
+    /// must have nothing that it lacks, and the other voters must be too few to commit without it before they are fenced.
+    fn is_best_copy_proven(&self) -> bool {
+        let others = |set: &[Voter]| set.iter().filter(|voter| voter.may_vote()).count().saturating_sub(1);
+        self.voters.iter().any(|set| set.contains(&Voter::Vouching) && 2 * others(set) <= set.len())
+            && self.has_majority(|voter| voter.is_complete() || voter == Voter::Vouching)
+    }
+
+    /// Whether acknowledged data may be given up, once no server is awaited.
     fn may_lose(&self) -> bool {
-        if self.rescue != Rescue::No || self.medium == Medium::Memory {
-            return true;
-        }
         let has_lost_stores = self.has_missing_store || self.candidates.iter().all(|own| own.log.is_none());
-        // A stream that stays on one server continues from the missing store if that returns.
-        let awaits_store = self.has_missing_store && self.has_several_replicas;
-        self.removed != Removed::Awaited
-            && (self.medium == Medium::Ephemeral && has_lost_stores
-                || !awaits_store && (self.is_unreplicated || self.removed == Removed::GivenUp))
+        self.rescue != Rescue::No
+            || self.medium == Medium::Memory
+            || self.medium == Medium::Ephemeral && has_lost_stores
+            || !self.has_missing_store && (self.is_unreplicated || self.has_removed_server)
+    }
+
+    fn may_elect_later(&self) -> bool {
+        self.has_majority(Voter::may_vote)
     }
 
     fn has_majority(&self, counts: impl Fn(Voter) -> bool) -> bool {

@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
-use super::{Candidate, Group, Medium, PeerCatalogue, Reach, Removed, Verdict, Voter};
+use super::{Candidate, Group, Medium, PeerCatalogue, Reach, Verdict, Voter};
 use crate::catalogue::Rescue;
 
 const SERVERS_MAX: usize = 5;
@@ -240,10 +240,9 @@ impl Cluster {
             awaits_server: meeting.len() < self.servers,
             has_missing_store: voters.contains(&Voter::Missing),
             voters: vec![voters],
-            removed: Removed::None,
+            has_removed_server: false,
             medium: if is_witnessed { Medium::Ephemeral } else { self.medium },
             is_unreplicated: false,
-            has_several_replicas: true,
             rescue: Rescue::No,
         })
     }

@@ -1,6 +1,6 @@
 //! The policy's verdicts for single states. The [model](super::model) checks sequences of them.
 
-use super::Voter::{Damaged, Intact, Missing, Offline, Reset, Returned, Sound};
+use super::Voter::{Damaged, Intact, Missing, Offline, Reset, Returned, Sound, Vouching};
 use super::*;
 
 /// A replicated group on volumes. The logs of its voters grow with their number.
@@ -8,7 +8,7 @@ fn group(voters: &[Voter]) -> Group<usize, usize> {
     let running = voters.iter().enumerate().filter(|(_, voter)| **voter != Offline);
     let candidate = |(id, voter): (usize, &Voter)| Candidate {
         id,
-        log: (*voter != Missing).then_some(id),
+        log: (![Missing, Vouching].contains(voter)).then_some(id),
         is_complete: voter.is_complete(),
     };
     Group {
@@ -17,10 +17,9 @@ fn group(voters: &[Voter]) -> Group<usize, usize> {
         is_half_enough: true,
         awaits_server: voters.contains(&Offline),
         has_missing_store: voters.contains(&Missing),
-        removed: Removed::None,
+        has_removed_server: false,
         medium: Medium::Persistent,
         is_unreplicated: false,
-        has_several_replicas: voters.len() > 1,
         rescue: Rescue::No,
     }
 }
@@ -89,18 +88,41 @@ fn the_medium_decides_about_a_lost_majority() {
 }
 
 #[test]
-fn an_unreplicated_stream_restarts_empty_unless_it_is_moving() {
-    let single = Group { is_unreplicated: true, ..group(&[Missing]) };
-    assert_eq!(single.decide(), continues(0, true));
-    assert_eq!(Group { has_several_replicas: true, ..single }.decide(), Verdict::AwaitStores);
+fn an_unreplicated_stream_waits_for_a_store_that_can_return() {
+    let single = |voter, medium| Group { is_unreplicated: true, medium, ..group(&[voter]) };
+    assert_eq!(single(Missing, Medium::Persistent).decide(), Verdict::AwaitStores);
+    assert_eq!(single(Returned, Medium::Persistent).decide(), continues(0, false));
+    assert_eq!(single(Reset, Medium::Persistent).decide(), continues(0, true));
+    assert_eq!(single(Missing, Medium::Ephemeral).decide(), continues(0, true));
+    let rescued = Group { rescue: Rescue::IfMajorityLost, ..single(Missing, Medium::Persistent) };
+    assert_eq!(rescued.decide(), continues(0, true));
+}
+
+#[test]
+fn a_memory_stream_passes_over_an_offline_server_only_with_a_proof() {
+    let decide = |voters: &[Voter]| Group { medium: Medium::Memory, ..group(voters) }.decide();
+    assert_eq!(decide(&[Sound, Reset, Offline]), Verdict::AwaitServer);
+    assert_eq!(decide(&[Sound, Vouching, Offline]), continues(0, false));
+    assert_eq!(decide(&[Sound, Sound, Vouching, Vouching, Offline]), continues(1, false));
+    assert_eq!(decide(&[Sound, Vouching, Reset, Offline, Offline]), Verdict::AwaitServer);
+    // The offline servers may return, and commit with the voter that does not found the epoch.
+    assert_eq!(decide(&[Sound, Sound, Vouching, Offline, Offline]), Verdict::AwaitServer);
 }
 
 #[test]
 fn removed_servers_are_given_up_but_a_missing_store_beside_them_is_not() {
-    let decide = |voters, removed| Group { removed, awaits_server: false, ..group(voters) }.decide();
-    assert_eq!(decide(&[Sound, Offline, Offline], Removed::Awaited), Verdict::AwaitServer);
-    assert_eq!(decide(&[Sound, Offline, Offline], Removed::GivenUp), continues(0, true));
-    assert_eq!(decide(&[Sound, Offline, Missing], Removed::GivenUp), Verdict::AwaitStores);
+    let decide = |voters| Group { has_removed_server: true, awaits_server: false, ..group(voters) }.decide();
+    assert_eq!(decide(&[Sound, Offline, Offline]), continues(0, true));
+    assert_eq!(decide(&[Sound, Offline, Missing]), Verdict::AwaitStores);
+}
+
+#[test]
+fn only_an_ephemeral_catalogue_that_cannot_elect_gives_way() {
+    let gives_way = |voters: &[Voter], medium| Group { medium, ..group(voters) }.gives_way();
+    assert!(gives_way(&[Sound, Missing, Missing], Medium::Ephemeral));
+    assert!(!gives_way(&[Sound, Missing, Missing], Medium::Persistent));
+    assert!(!gives_way(&[Sound, Offline, Missing], Medium::Ephemeral));
+    assert!(!gives_way(&[Sound, Sound, Sound, Missing, Missing], Medium::Ephemeral));
 }
 
 #[test]

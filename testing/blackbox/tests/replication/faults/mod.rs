@@ -8,6 +8,7 @@ mod membership;
 mod processes;
 mod reused_sequences;
 mod set_aside;
+mod silent_stores;
 mod stores;
 
 use testkit::jetstream_cluster::{ACCOUNTS, JetStreamCluster};

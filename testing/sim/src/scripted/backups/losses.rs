@@ -20,6 +20,7 @@ fn filled(backups: &Backups, mut fields: Value, ttls: &[Option<&str>]) -> Testbe
 fn replace_disk(bed: &mut Testbed) {
     bed.wipe(2);
     bed.start(2);
+    bed.rescue_stream("S");
     bed.run_for(2 * INTERVAL);
 }
 

@@ -62,6 +62,7 @@ fn swap_disk(bed: &mut Testbed, disk: Option<FaultDisk>) -> FaultDisk {
     }
     bed.run_for(5 * SECOND);
     bed.start(2);
+    bed.rescue_stream("O");
     bed.run_for(20 * SECOND);
     old
 }

@@ -147,6 +147,7 @@ fn a_stuck_mirror_and_a_lost_volume_are_problems_and_a_departed_watcher_is_none(
     let holder = bed.leader("ALONE").unwrap();
     bed.wipe(holder);
     bed.start(holder);
+    bed.rescue_stream("ALONE");
     bed.run_for(60 * SECOND);
     bed.create_stream("S", 3, json!({}));
     bed.create_stream("COPY", 3, json!({"subjects": [], "mirror": {"name": "S"}, "max_msg_size": 100}));

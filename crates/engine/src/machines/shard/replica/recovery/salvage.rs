@@ -16,6 +16,7 @@ use crate::machines::shard::replica::Replica;
 use crate::machines::shard::replica::local::Local;
 use crate::machines::shard::replica::stage::Stage;
 use crate::peer::frame::Survivor;
+use crate::planning::quorum::FinalLog;
 use crate::storage::raft_log::{AfterHole, Tail, is_command, position};
 
 impl Replica {
@@ -117,6 +118,7 @@ impl Replica {
             last_message: is_applied
                 .then(|| (state.last_sequence, state.last_timestamp.map_or(0, |time| time.0))),
             former_id: None,
+            final_log: cx.resources.final_logs.get(&local.asset),
             reachable: replicas.iter().copied().filter(|id| view.is_online(id.node())).collect(),
             log: has_data.then_some((local.descriptor.epoch, term, index)),
             held_log: held.map(|held| (local.descriptor.epoch, held.last_term, held.last)),
@@ -130,6 +132,16 @@ impl Replica {
                 .then(|| local.stream.last_before(cx.shared.cluster.started())),
             membership_index: members.index,
         }
+    }
+
+    /// The record that a replicated memory stream leaves at a stop. One that has not rejoined keeps its earlier record.
+    pub(in crate::machines::shard) fn final_log(&self, cx: &Context) -> Option<FinalLog> {
+        // The only replica of a stream keeps its id through a restart.
+        if self.local.is_durable() || self.local.asset.assignment.is_sole() {
+            return None;
+        }
+        let Survivor { is_intact, log, final_log, .. } = self.survivor(cx);
+        is_intact.then_some(FinalLog { replica: self.local.descriptor.replica, end: log }).or(final_log)
     }
 }
 
