@@ -100,5 +100,6 @@ impl Plan {
 /// If a test stopped the operator.
 pub async fn apply(context: &Context, observed: &Observed<'_>, outcome: &mut Outcome) -> Result<(), Error> {
     requests::rescue(context, observed, outcome).await?;
+    requests::give_up_deleted_volumes(context, observed).await?;
     requests::change_membership(context, observed, outcome).await
 }

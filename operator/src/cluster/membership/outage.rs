@@ -55,10 +55,14 @@ pub(super) fn needs_rescue(observed: &Observed<'_>, health: &Health) -> bool {
     health.state == State::QuorumLost && (!health.can_regain_quorum || is_overdue)
 }
 
-/// The meta leader's remedies for the streams that get no leader by waiting.
+/// The meta leader's remedies for the streams that get no leader by waiting. While a server is offline, its return
+/// may still help.
 pub(super) fn stranded_streams(observed: &Observed<'_>, health: &Health) -> Option<String> {
-    let problems = &observed.informed_server()?.faults()?.problems;
-    (!problems.is_empty() && !health.meta.leaderless_streams.is_empty()).then(|| problems.join(". "))
+    let server = observed.informed_server()?;
+    let are_online = server.meta()?.replicas.iter().all(|peer| !peer.offline);
+    let problems = &server.faults()?.problems;
+    (are_online && !problems.is_empty() && !health.meta.leaderless_streams.is_empty())
+        .then(|| problems.join(". "))
 }
 
 /// The message for a cluster whose servers are all empty.

@@ -1,5 +1,7 @@
 //! Sends membership changes and rescue requests to the servers.
 
+use api::Time;
+use api::jetstream::request::ServerRescue;
 use crd::annotation;
 use kube::runtime::events::EventType;
 use serde_json::{Value, json};
@@ -7,6 +9,7 @@ use serde_json::{Value, json};
 use super::Outcome;
 use super::changes::Change;
 use crate::cluster::observed::Observed;
+use crate::cluster::storage::losses;
 use crate::context::Context;
 use crate::error::Error;
 use crate::events;
@@ -91,6 +94,34 @@ async fn send(target: &Target, subject: &str, mut request: Value) -> Result<(), 
 
 fn pod_of<'a>(observed: &Observed<'_>, server: &'a str) -> &'a str {
     server.strip_prefix(&observed.cluster.spec.server_name_prefix).unwrap_or(server)
+}
+
+/// Lets unreplicated streams continue whose PVC was deleted. The meta leader refuses if the missing store has run since
+/// the present PVC was created, because that volume may then only be unmounted.
+pub(super) async fn give_up_deleted_volumes(context: &Context, observed: &Observed<'_>) -> Result<(), Error> {
+    if observed.raft.as_ref().is_none_or(|health| health.meta.leaderless_streams.is_empty()) {
+        return Ok(());
+    }
+    for server in &observed.live.servers {
+        let has_leaderless =
+            server.faults().and_then(|faults| faults.leaderless.as_ref()).is_some_and(|it| !it.is_empty());
+        let claim = observed.live.claims.iter().find(|claim| claim.ordinal() == Some(server.ordinal));
+        let Some((claim, created)) = claim.filter(|_| has_leaderless).and_then(|it| Some((it, it.created?)))
+        else {
+            continue;
+        };
+        let Some(target) = target(observed, &server.name) else { continue };
+        // Only the status can tell that a restored snapshot is on a new PVC.
+        let volume_created =
+            (!losses::is_replaced(observed, claim)).then(|| Time::from_unix_nanos(created.as_nanosecond()));
+        let request = json!(ServerRescue { server: server.name.clone(), volume_created });
+        context.writer.checkpoint()?;
+        if let Err(error) = system::administer(&target, "$JS.API.SERVER.RESCUE", &request).await {
+            // The condition `Stalled` names the streams that keep waiting.
+            tracing::debug!(cluster = observed.identity.name, server.name, %error, "no store was given up");
+        }
+    }
+    Ok(())
 }
 
 /// Lowers the meta group's quorum to the surviving servers, if the user authorized that for this outage.
