@@ -116,7 +116,7 @@ pub(super) async fn give_up_deleted_volumes(context: &Context, observed: &Observ
             (!losses::is_replaced(observed, claim)).then(|| Time::from_unix_nanos(created.as_nanosecond()));
         let request = json!(ServerRescue { server: server.name.clone(), volume_created });
         context.writer.checkpoint()?;
-        if let Err(error) = system::administer(&target, "$JS.API.SERVER.RESCUE", &request).await {
+        if let Err(error) = system::administer(&target, system::RESCUE_STORE, &request).await {
             // The condition `Stalled` names the streams that keep waiting.
             tracing::debug!(cluster = observed.identity.name, server.name, %error, "no store was given up");
         }

@@ -100,8 +100,8 @@ async fn the_system_account_sees_lists_and_kicks_leafnodes() {
 #[tokio::test]
 async fn the_health_check_fails_without_a_hub_only_on_request() {
     let myelin = testkit::Target::myelin();
-    let mut hub = super::hub(&myelin, "", "", "").await;
-    let spoke = super::spoke(&myelin, "", super::remote(&hub, "", "")).await;
+    let mut hub = hub(&myelin, "", "", "").await;
+    let spoke = spoke(&myelin, "", remote(&hub, "", "")).await;
     let path = "/healthz?leaf-remotes-connected=true&js-server-only=true";
     let await_health = async |status: u16, text: &str| {
         testkit::jetstream_cluster::recovers(text, async || {
