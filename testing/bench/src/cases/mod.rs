@@ -224,7 +224,7 @@ const fn r3_publish(window: usize, setup: Setup) -> Case {
 }
 
 /// Three-server cases by name, in the order of the table.
-pub(crate) const CLUSTER: [(&str, Case); 18] = [
+pub(crate) const CLUSTER: [(&str, Case); 19] = [
     ("r3-publish-1-synced", r3_publish(1, Setup::Synced)),
     ("r3-publish-256", r3_publish(256, Setup::JetStream)),
     ("r3-publish-4000", r3_publish(4000, Setup::JetStream)),

@@ -79,7 +79,7 @@ fn a_pull_gets_heartbeats_and_expires_meanwhile() {
     let request = json!({"batch": 7, "expires": SECOND / 5, "idle_heartbeat": SECOND / 20});
     let expired = pull(&mut bed, 0, stream, &request);
     bed.run_for(SECOND / 3);
-    assert!(bed.engine(0).health().is_recovering(ACCOUNT, stream));
+    assert!(bed.engine(0).health().find_recovering(|_, name| name == stream).is_some());
     let statuses = answers(&bed, expired);
     assert!(statuses.starts_with(&["100".into()]) && statuses.ends_with(&["408".into()]), "{statuses:?}");
     assert_eq!(bed.answers(expired).last().unwrap().message.header("Nats-Pending-Messages"), Some("7"));
