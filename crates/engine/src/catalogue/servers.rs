@@ -215,6 +215,11 @@ impl Servers {
         older.any(|other| other.state == ServerState::Replaced && other.profile.name == server.profile.name)
     }
 
+    /// The replaced stores whose place this one has now.
+    pub(crate) fn predecessors(&self, node: NodeId) -> impl Iterator<Item = &Server> {
+        self.iter().filter(move |own| own.node != node && self.successor(own.node) == node)
+    }
+
     /// The server's cluster. One without a name is in the cluster that founded the meta group.
     pub(crate) fn cluster_of<'a>(&'a self, server: &'a Server) -> &'a str {
         let hubs = self.active().filter(|own| !own.profile.is_extension);

@@ -81,6 +81,29 @@ fn an_unreplicated_stream_waits_for_its_volume_through_restarts() {
 }
 
 #[test]
+fn a_returning_store_does_not_pass_for_the_only_replica_that_its_replacement_has_become() {
+    let mut bed = Testbed::new(3);
+    let mut config = bed.create_stream("S", 3, json!({}));
+    assert_eq!(publish(&mut bed, "S"), 1);
+    bed.run_for(SECOND);
+    let volume = bed.wipe(2);
+    bed.start(2);
+    bed.run_for(10 * SECOND);
+    bed.move_leader("S", 2);
+    config["num_replicas"] = 1.into();
+    bed.api(0, ACCOUNT, "STREAM.UPDATE.S", &config);
+    assert_continues_at(&mut bed, 2);
+    let newer = bed.wipe(2);
+    bed.cluster.servers[2].disk = volume;
+    bed.start(2);
+    assert_waits(&mut bed, "start server \"n2\" with its newest store");
+    bed.kill(2);
+    bed.cluster.servers[2].disk = newer;
+    bed.start(2);
+    assert_continues_at(&mut bed, 3);
+}
+
+#[test]
 fn a_waiting_stream_can_be_rescued_or_deleted() {
     let mut bed = Testbed::new(3);
     ["S", "T"].into_iter().for_each(|name| create_unreplicated(&mut bed, name));

@@ -62,10 +62,11 @@ impl<'a> Census<'a> {
         let voters = voter_sets(&census.reports).iter().flatten().map(|id| id.node());
         let origin = asset.assignment.origin.iter().flat_map(|origin| origin.nodes.iter().copied());
         census.missing.extend(voters.chain(origin).filter(|node| servers.is_replaced(*node)));
-        // An unreplicated stream has no other voter that would know of its store.
+        // An unreplicated stream has no other voter that would know which store has served it last.
         let has_last_copy = census.reports.iter().any(|(id, own)| {
             own.log.is_some_and(|(epoch, ..)| epoch >= asset.assignment.epoch)
                 && !servers.get(id.node()).is_some_and(Server::is_set_back)
+                && servers.predecessors(id.node()).next().is_none()
         });
         if asset.config.num_replicas <= 1 && census.removed.is_empty() && !has_last_copy {
             census.missing.extend(census.reports.iter().map(|(id, _)| id.node()));
@@ -272,8 +273,7 @@ pub(super) fn give_up_stores(
     let (name, servers) = (&request.server, &leader.overlay().servers);
     let node = leader.planner(cx).active_server(name)?;
     if let Some(created) = request.volume_created {
-        let is_earlier = |own: &&Server| own.node != node && servers.successor(own.node) == node;
-        let last_start = servers.iter().filter(is_earlier).map(|own| own.profile.started).max();
+        let last_start = servers.predecessors(node).map(|own| own.profile.started).max();
         if last_start.is_none_or(|start| i128::from(start) >= created.unix_nanos())
             || servers.get(node).is_some_and(Server::is_set_back)
         {
