@@ -9,6 +9,7 @@ mod imports_config;
 mod imports_mappings;
 mod imports_services;
 mod imports_streams;
+mod on_behalf;
 mod permissions;
 mod queue_permissions;
 mod replay;
