@@ -1,13 +1,16 @@
-//! The resources that owner marks name: which of them the watches have shown, and when to look for data that has outlived one.
+//! The resources that owner marks name: whether they exist, and when to look for data that has outlived one.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use crd::jetstream::metadata::OWNER;
+use kube::api::{ApiResource, DynamicObject, GroupVersionKind};
+use kube::{Api, Client, ResourceExt};
 use parking_lot::Mutex;
 
 use crate::kubernetes::is_object_name;
 
+const KINDS: [&str; 4] = ["Stream", "Consumer", "KeyValue", "ObjectStore"];
 /// The interval of surveys while they find nothing. A restore can bring retained data back.
 const IDLE_INTERVAL: Duration = Duration::from_mins(10);
 /// The interval of surveys while they find something, whose counts then change.
@@ -28,6 +31,16 @@ pub struct Owner<'a> {
     pub uid: &'a str,
 }
 
+/// What has become of an owner.
+pub enum Holder {
+    /// It no longer decides about the data.
+    Gone,
+    /// The operator may not read it, or does not know its kind.
+    Unknown,
+    /// It exists, with this kind.
+    Present(&'static str, Box<DynamicObject>),
+}
+
 impl<'a> Owner<'a> {
     /// The object that the metadata's mark names, if that is in the Kubernetes cluster `here`.
     #[must_use]
@@ -36,6 +49,26 @@ impl<'a> Owner<'a> {
         let [cluster, namespace, kind, name, uid] = parts[..] else { return None };
         let is_here = cluster == here && is_object_name(namespace) && is_object_name(name);
         is_here.then_some(Self { namespace, kind, name, uid })
+    }
+
+    /// Asks the API server. The uid must match, so a forged mark reveals nothing about other namespaces.
+    ///
+    /// # Errors
+    /// If the API server does not answer.
+    pub async fn find(self, client: &Client) -> kube::Result<Holder> {
+        let Some(kind) = KINDS.into_iter().find(|kind| *kind == self.kind) else {
+            return Ok(Holder::Unknown);
+        };
+        let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(crd::jetstream::GROUP, "v1beta2", kind));
+        // Another controller's finalizer may keep a resource for longer.
+        let decides = |live: &DynamicObject| {
+            let is_held = live.finalizers().iter().any(|own| own.ends_with(".nats.io/finalizer"));
+            live.uid().as_deref() == Some(self.uid) && (live.metadata.deletion_timestamp.is_none() || is_held)
+        };
+        match Api::namespaced_with(client.clone(), self.namespace, &resource).get_opt(self.name).await {
+            Err(kube::Error::Api(status)) if status.code == 403 => Ok(Holder::Unknown),
+            live => Ok(live?.filter(decides).map_or(Holder::Gone, |it| Holder::Present(kind, Box::new(it)))),
+        }
     }
 }
 
@@ -48,16 +81,8 @@ struct Inner {
     uids: HashSet<String>,
     /// Counts deletions and adoptions.
     changes: u64,
-    /// The last survey of each reporting resource, by its uid.
-    surveys: HashMap<String, Survey>,
-}
-
-/// The state of things when a survey began.
-#[derive(Clone, Copy)]
-pub struct Survey {
-    began: Instant,
-    changes: u64,
-    count: i64,
+    /// By the uid of the reporting resource: when its last survey began, `changes` then, and its `count`.
+    surveys: HashMap<String, (Instant, u64, i64)>,
 }
 
 impl Owners {
@@ -84,26 +109,25 @@ impl Owners {
         self.0.lock().changes += 1;
     }
 
-    /// `None` unless the resource `uid` should look through its `count` streams or consumers again.
+    /// Whether the resource `uid` is due to look through its `count` streams or consumers, which then counts as done.
     #[must_use]
-    pub fn begin_survey(&self, uid: &str, count: i64, has_retained: bool) -> Option<Survey> {
-        let inner = self.0.lock();
-        let interval = if has_retained { REFRESH_INTERVAL } else { IDLE_INTERVAL };
-        let is_due = inner.surveys.get(uid).is_none_or(|last| {
-            last.changes != inner.changes
-                || last.began.elapsed() > interval
-                || has_retained && last.count != count
-        });
-        is_due.then(|| Survey { began: Instant::now(), changes: inner.changes, count })
-    }
-
-    /// Records a survey that need not be repeated.
-    pub fn end_survey(&self, uid: String, survey: Survey) {
+    pub fn begin_survey(&self, uid: &str, count: i64, has_retained: bool) -> bool {
         let mut inner = self.0.lock();
+        let (interval, changes) =
+            (if has_retained { REFRESH_INTERVAL } else { IDLE_INTERVAL }, inner.changes);
+        let is_due = inner.surveys.get(uid).is_none_or(|(began, seen, last_count)| {
+            *seen != changes || began.elapsed() > interval || has_retained && *last_count != count
+        });
         if inner.surveys.len() >= SURVEYS_MAX {
             inner.surveys.clear();
         }
-        inner.surveys.insert(uid, survey);
+        inner.surveys.extend(is_due.then(|| (uid.to_owned(), (Instant::now(), changes, count))));
+        is_due
+    }
+
+    /// Makes a survey that has failed due again.
+    pub fn repeat_survey(&self, uid: &str) {
+        self.0.lock().surveys.remove(uid);
     }
 }
 
@@ -115,8 +139,8 @@ mod tests {
     fn clients_that_come_and_go_cause_no_survey_unless_something_is_retained() {
         let owners = Owners::default();
         owners.add("consumer");
-        owners.end_survey("stream".to_owned(), owners.begin_survey("stream", 1, false).unwrap());
-        let is_due = |count, has_retained| owners.begin_survey("stream", count, has_retained).is_some();
+        let is_due = |count, has_retained| owners.begin_survey("stream", count, has_retained);
+        assert!(is_due(1, false));
         assert_eq!([is_due(2, false), is_due(1, true), is_due(2, true)], [false, false, true]);
         owners.remove("consumer");
         assert!(is_due(1, false));

@@ -6,16 +6,14 @@ use std::collections::BTreeMap;
 
 use api::jetstream::consumer::ConsumerInfo;
 use api::jetstream::stream::{Retention, StreamConfig, StreamState};
-use crd::jetstream::Stream;
 use crd::jetstream::status::{RETAINED_MAX, Retained};
-use kube::api::{ApiResource, DynamicObject, GroupVersionKind};
 use kube::runtime::events::EventType;
-use kube::{Api, Resource, ResourceExt};
+use kube::{Resource, ResourceExt};
 
 use crate::connection::problem::Problem;
 use crate::context::Context;
 use crate::events;
-use crate::owners::Owner;
+use crate::owners::{Holder, Owner};
 use crate::status_value::{count, subjects_column};
 
 /// The most owners that one survey looks up at the API server.
@@ -41,13 +39,9 @@ pub fn stream(account: &str, config: &StreamConfig, state: &StreamState) -> Reta
 /// The entry for a stream whose account is gone, so that no user can reach it.
 #[must_use]
 pub fn of_removed_account(stream: Retained) -> Retained {
-    Retained {
-        effect:
-            "stays on disk until its account returns, or a system user purges all of the account's streams"
-                .to_owned(),
-        command: format!("nats request {} ''", quoted(&format!("$JS.API.ACCOUNT.PURGE.{}", stream.account))),
-        ..stream
-    }
+    let effect = "stays on disk until its account returns, or a system user purges all of its streams";
+    let subject = quoted(&format!("$JS.API.ACCOUNT.PURGE.{}", stream.account));
+    Retained { effect: effect.to_owned(), command: format!("nats request {subject} ''"), ..stream }
 }
 
 /// The entry for a consumer.
@@ -63,14 +57,9 @@ pub fn consumer(of: &StreamConfig, info: &ConsumerInfo) -> Retained {
 }
 
 fn entry(account: &str, (stream, consumer): (&str, &str), messages: u64, effect: String) -> Retained {
-    Retained {
-        account: account.to_owned(),
-        stream: stream.to_owned(),
-        consumer: consumer.to_owned(),
-        messages: count(messages),
-        effect,
-        command: command(stream, consumer),
-    }
+    let command = command(stream, consumer);
+    let [account, stream, consumer] = [account, stream, consumer].map(str::to_owned);
+    Retained { account, stream, consumer, messages: count(messages), effect, command }
 }
 
 /// A client chooses the names, and a person pastes the command into a shell.
@@ -108,18 +97,17 @@ pub async fn survey(
     (known, total): (&[Retained], i64),
     candidates: impl Future<Output = Result<Vec<Candidate>, Problem>>,
 ) -> Option<Vec<Retained>> {
-    let (settings, uid) = (&context.settings, reporter.uid()?);
-    let mut found = Vec::new();
-    if settings.owner_mark && settings.jetstream_kinds {
-        let begun = context.owners.begin_survey(&uid, total, !known.is_empty())?;
-        let result = async { without_owner(context, candidates.await?).await }.await;
-        // A user that may not list is not asked again at once.
-        if result.as_ref().err().is_none_or(|problem| problem.stalled_reason().is_some()) {
-            context.owners.end_survey(uid, begun);
-        }
-        found =
-            result.inspect_err(|problem| tracing::info!(%problem, "cannot look for retained data")).ok()?;
+    let (settings, owners, uid) = (&context.settings, &context.owners, reporter.uid()?);
+    if !settings.jetstream_kinds || !owners.begin_survey(&uid, total, !known.is_empty()) {
+        return None;
     }
+    let result = async { without_owner(context, candidates.await?).await }.await;
+    // A user that may not list is not asked again at once.
+    if result.as_ref().is_err_and(|problem| problem.stalled_reason().is_none()) {
+        owners.repeat_survey(&uid);
+    }
+    let found =
+        result.inspect_err(|problem| tracing::info!(%problem, "cannot look for retained data")).ok()?;
     let shown = &found[..found.len().min(RETAINED_MAX)];
     if !shown.is_empty() || !known.is_empty() {
         let reference = reporter.object_ref(&());
@@ -130,12 +118,8 @@ pub async fn survey(
     for it in shown.iter().filter(is_new) {
         // The action keeps the events about different names from being merged.
         let action = format!("Report{:.8}", crate::digest::hash(&[&it.account, &it.stream, &it.consumer]));
-        events::publish(
-            context,
-            reporter,
-            &events::event(EventType::Normal, "Retained", action, describe(it)),
-        )
-        .await;
+        let event = events::event(EventType::Normal, "Retained", action, describe(it));
+        events::publish(context, reporter, &event).await;
     }
     Some(found)
 }
@@ -144,39 +128,18 @@ pub async fn survey(
 async fn without_owner(context: &Context, mut candidates: Vec<Candidate>) -> Result<Vec<Retained>, Problem> {
     candidates.sort_by(|one, other| one.0.names().cmp(&other.0.names()));
     candidates.dedup_by(|one, other| one.0.names() == other.0.names());
-    let (here, mut found, mut lookups) = (context.cluster_id().await?, Vec::new(), 0);
+    let (here, mut found, mut lookups) = (context.cluster_id().await?, Vec::new(), 0..LOOKUPS_MAX);
     for (it, metadata) in candidates {
-        let Some(metadata) = metadata else {
-            found.push(it);
-            continue;
+        let is_gone = match metadata.as_ref().map(|metadata| Owner::of(here, metadata)) {
+            None => true,
+            Some(Some(owner)) if !context.owners.contains(owner.uid) && lookups.next().is_some() => {
+                matches!(owner.find(&context.client).await?, Holder::Gone)
+            }
+            Some(_) => false,
         };
-        let Some(owner) = Owner::of(here, &metadata).filter(|owner| !context.owners.contains(owner.uid))
-        else {
-            continue;
-        };
-        if is_gone(context, owner).await? {
-            found.push(it);
-        }
-        lookups += 1;
-        if lookups == LOOKUPS_MAX {
-            break;
-        }
+        found.extend(is_gone.then_some(it));
     }
     Ok(found)
-}
-
-/// An owner that the operator may not read counts as existing.
-async fn is_gone(context: &Context, owner: Owner<'_>) -> kube::Result<bool> {
-    if !["Stream", "Consumer", "KeyValue", "ObjectStore"].contains(&owner.kind) {
-        return Ok(false);
-    }
-    let kind =
-        ApiResource::from_gvk(&GroupVersionKind::gvk(&Stream::group(&()), &Stream::version(&()), owner.kind));
-    let api = Api::<DynamicObject>::namespaced_with(context.client.clone(), owner.namespace, &kind);
-    match api.get_metadata_opt(owner.name).await {
-        Err(kube::Error::Api(status)) if status.code == 403 => Ok(false),
-        found => Ok(found?.is_none_or(|live| live.metadata.uid.as_deref() != Some(owner.uid))),
-    }
 }
 
 #[cfg(test)]

@@ -12,9 +12,6 @@ use crate::events;
 use crate::nats::system;
 use crate::retained::{self, Candidate};
 
-/// The streams that an event names.
-const NAMED_MAX: usize = 10;
-
 /// The retained streams of all accounts; `None` if the last list stands, as while a server does not answer.
 pub async fn survey(context: &Context, observed: &Observed<'_>) -> Option<Vec<Retained>> {
     let (cluster, servers) = (observed.cluster, &observed.live.servers);
@@ -78,23 +75,15 @@ pub fn unreplicated(observed: &Observed<'_>, old: &[String]) -> Vec<String> {
 }
 
 /// Follows up on a status that was written.
-pub async fn announce(
-    context: &Context,
-    cluster: &NatsCluster,
-    old: &NatsClusterStatus,
-    new: &NatsClusterStatus,
-) {
+pub async fn announce(context: &Context, cluster: &NatsCluster, new: &NatsClusterStatus) {
+    let Some(old) = &cluster.status else { return };
     if !old.accounts.keys().eq(new.accounts.keys()) {
         context.owners.note_change();
     }
     if old.unreplicated_streams.is_empty() && !new.unreplicated_streams.is_empty() {
-        let names = &new.unreplicated_streams;
-        let note = format!(
-            "streams with one copy are lost with their server's volume, such as {}: raise their replicas; \
-             status.unreplicatedStreams lists them",
-            names[..names.len().min(NAMED_MAX)].join(", ")
-        );
-        events::publish(context, cluster, &events::event(EventType::Normal, "Unreplicated", "Report", note))
-            .await;
+        let names = new.unreplicated_streams.join(", ");
+        let note = format!("raise the replicas of these streams, or they are lost with one volume: {names}");
+        let event = events::event(EventType::Normal, "Unreplicated", "Report", note);
+        events::publish(context, cluster, &event).await;
     }
 }

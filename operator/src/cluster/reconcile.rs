@@ -253,7 +253,7 @@ async fn report(context: &Context, observed: &Observed<'_>, outcome: Outcome) ->
     for event in transitions::events(&old, &status, &changed) {
         events::publish(context, cluster, &event).await;
     }
-    super::inventory::announce(context, cluster, &old, &status).await;
+    super::inventory::announce(context, cluster, &status).await;
     next_action(observed, outcome, &status)
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use api::jetstream::account::AccountStats;
 use crd::annotation;
-use crd::conditions::{self, ConditionType, Finding, Reason, Status as ConditionStatus};
+use crd::conditions::{self, ConditionType, Finding, Reason, finding};
 use crd::jetstream::status::{AccountStatus, AccountUsage, LIST_MAX, RETAINED_MAX, Retained, Server};
 use crd::jetstream::{Account, FIELD_MANAGER, finalizer};
 use k8s_openapi::jiff::Timestamp;
@@ -41,20 +41,6 @@ pub async fn reconcile(account: Arc<Account>, state: Arc<State>) -> Result<Actio
     result
 }
 
-/// What to do after a reconcile that the API server ended.
-#[must_use]
-#[expect(clippy::needless_pass_by_value, reason = "the controller hands over its own reference")]
-pub fn after_error(account: Arc<Account>, error: &Error, state: Arc<State>) -> Action {
-    let key = key_of(&account);
-    let pause = state.context.backoff(&label(&key));
-    tracing::warn!(object = label(&key), %error, pause_ms = pause.as_millis(), "reconcile failed");
-    Action::requeue(pause)
-}
-
-fn key_of(account: &Account) -> ObjectKey {
-    ObjectKey { kind: KIND, namespace: account.namespace().unwrap_or_default(), name: account.name_any() }
-}
-
 /// What an Account was found to be.
 struct Login {
     server: Server,
@@ -67,7 +53,7 @@ async fn run(account: &Account, state: &State) -> Result<Action, Error> {
     if !state.context.settings.manages(account) {
         return Ok(Action::await_change());
     }
-    let key = key_of(account);
+    let key = ObjectKey::of(KIND, account);
     let uid = account.uid().ok_or(Error::Incomplete("uid"))?;
     let dependants = state.dependants(&key.namespace, &key.name);
     let ending = account.metadata.deletion_timestamp.is_some();
@@ -180,58 +166,21 @@ fn fill(status: &mut AccountStatus, result: &Result<Login, Problem>) {
 }
 
 fn findings(result: &Result<Login, Problem>, deleting: Option<usize>) -> Vec<Finding> {
-    let finding =
-        |type_, status: ConditionStatus, reason, message: String| Finding { type_, status, reason, message };
-    let connected = match result {
-        Ok(login) => finding(
-            ConditionType::Connected,
-            ConditionStatus::True,
-            Reason::LoginOk,
-            format!("logged in to {}", login.server.name),
-        ),
-        Err(problem) => {
-            let reason = match problem {
-                Problem::LoginRefused(_) => Reason::LoginRefused,
-                other => other.reason(),
-            };
-            finding(ConditionType::Connected, ConditionStatus::False, reason, problem.to_string())
-        }
-    };
-    let stalled = match result.as_ref().err().and_then(Problem::stalled_reason) {
-        Some(reason) => {
-            finding(ConditionType::Stalled, ConditionStatus::True, reason, connected.message.clone())
-        }
-        None => finding(
-            ConditionType::Stalled,
-            ConditionStatus::False,
-            Reason::Progressing,
-            "reconciliation is not blocked".to_owned(),
-        ),
+    let (reason, text) = match result {
+        Ok(login) => (Reason::LoginOk, format!("logged in to {}", login.server.name)),
+        Err(Problem::LoginRefused(text)) => (Reason::LoginRefused, text.clone()),
+        Err(problem) => (problem.reason(), problem.to_string()),
     };
     let ready = match (deleting, result) {
         (Some(count), _) => {
             let text = format!(
                 "{count} resource(s) still use this Account: delete them, or point them to another Account"
             );
-            finding(ConditionType::Ready, ConditionStatus::False, Reason::Deleting, text)
+            finding(ConditionType::Ready, false, Reason::Deleting, text)
         }
-        (None, Ok(_)) => {
-            finding(ConditionType::Ready, ConditionStatus::True, Reason::Ready, connected.message.clone())
-        }
-        (None, Err(problem)) => {
-            finding(ConditionType::Ready, ConditionStatus::False, Reason::Errored, problem.to_string())
-        }
+        (None, Ok(_)) => finding(ConditionType::Ready, true, Reason::Ready, &text),
+        (None, Err(_)) => finding(ConditionType::Ready, false, Reason::Errored, &text),
     };
-    let reconciled = match result {
-        Ok(_) => finding(
-            ConditionType::Reconciled,
-            ConditionStatus::True,
-            Reason::Success,
-            "the last reconcile succeeded".to_owned(),
-        ),
-        Err(problem) => {
-            finding(ConditionType::Reconciled, ConditionStatus::False, problem.reason(), problem.to_string())
-        }
-    };
-    vec![ready, reconciled, stalled, connected]
+    let [reconciled, stalled] = report::progress(result.as_ref().err());
+    vec![ready, reconciled, stalled, finding(ConditionType::Connected, result.is_ok(), reason, text)]
 }

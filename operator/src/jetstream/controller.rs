@@ -24,7 +24,7 @@ use tokio::time::MissedTickBehavior;
 use super::asset::Asset;
 use super::index::ObjectKey;
 use super::pool::Notification;
-use super::state::State;
+use super::state::{State, label};
 use super::versions::Versions;
 use super::{accounts, reconcile, retention, volume_losses};
 use crate::connection::dependency::Dependency;
@@ -106,9 +106,7 @@ struct Identity {
 
 impl Identity {
     fn of<K: Resource>(kind: &'static str, object: &K) -> Self {
-        let key =
-            ObjectKey { kind, namespace: object.namespace().unwrap_or_default(), name: object.name_any() };
-        Self { key, uid: object.uid().unwrap_or_default() }
+        Self { key: ObjectKey::of(kind, object), uid: object.uid().unwrap_or_default() }
     }
 }
 
@@ -222,14 +220,7 @@ where
         state.add_dependants(Box::new(move |namespace, name| users_of(&users, namespace, name)));
     };
     let run = |object: Arc<K>, state: Arc<State>| apart(reconcile::reconcile::<K>(object, state));
-    work(
-        &state,
-        (K::KIND, scope),
-        (dependants, retention::announce::<K>),
-        (run, reconcile::after_error::<K>),
-        stop,
-    )
-    .await;
+    work(&state, (K::KIND, scope), (dependants, retention::announce::<K>), run, stop).await;
 }
 
 /// Watches the objects of a kind and runs passes over them until `stop` completes. `begin` sees the store before anything is in it,
@@ -238,10 +229,7 @@ async fn work<K, F>(
     state: &Arc<State>,
     (kind, scope): (&'static str, Option<String>),
     (begin, on_deletion): (impl FnOnce(&Store<DeserializeGuard<K>>), fn(&Arc<State>, &K)),
-    (run, after_error): (
-        impl Fn(Arc<K>, Arc<State>) -> BoxFuture<'static, Result<Action, Error>> + Copy + Send + 'static,
-        impl Fn(Arc<K>, &Error, Arc<State>) -> Action,
-    ),
+    run: impl Fn(Arc<K>, Arc<State>) -> BoxFuture<'static, Result<Action, Error>> + Copy + Send + 'static,
     stop: Shared<F>,
 ) where
     K: Object + 'static,
@@ -267,8 +255,13 @@ async fn work<K, F>(
         };
         result.inspect(clean_up).boxed()
     };
-    let after_error = |object: Arc<DeserializeGuard<K>>, error: &Error, state| {
-        undecodable::after_error(&object, |object| after_error(object, error, state))
+    let after_error = |object: Arc<DeserializeGuard<K>>, error: &Error, state: Arc<State>| {
+        undecodable::after_error(&object, |object| {
+            let object = label(&ObjectKey::of(kind, &*object));
+            let pause = state.context.backoff(&object);
+            tracing::warn!(object, %error, pause_ms = pause.as_millis(), "reconcile failed");
+            Action::requeue(pause)
+        })
     };
     applier(run, after_error, Arc::clone(state), store, queue, config)
         .for_each(|result| async move {
@@ -306,8 +299,7 @@ where
     F::Output: Clone + Send + Sync,
 {
     let run = |account: Arc<Account>, state: Arc<State>| apart(accounts::reconcile(account, state));
-    work(&state, (accounts::KIND, scope), (|_: &Store<_>| (), |_, _| ()), (run, accounts::after_error), stop)
-        .await;
+    work(&state, (accounts::KIND, scope), (|_: &Store<_>| (), |_, _| ()), run, stop).await;
 }
 
 /// Watches what connections are made from. Contents stay at the API server until somebody needs them.

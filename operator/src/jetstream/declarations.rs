@@ -116,7 +116,7 @@ impl Listing {
         let ready =
             object.status().and_then(|it| conditions::find(&it.report().conditions, ConditionType::Ready));
         self.live.push(Declaration {
-            key: ObjectKey::of(object),
+            key: ObjectKey::of(K::KIND, object),
             options: object.options().clone(),
             created: object.creation_timestamp().map(|time| time.0),
             is_ready: ready

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use kube::ResourceExt;
 use parking_lot::Mutex;
 
-use super::asset::{Asset, Target};
+use super::asset::Target;
 use crate::connection::dependency::Dependency;
 use crate::connection::resolver::Key;
 
@@ -21,8 +21,8 @@ pub struct ObjectKey {
 }
 
 impl ObjectKey {
-    pub(super) fn of<K: Asset>(object: &K) -> Self {
-        Self { kind: K::KIND, namespace: object.namespace().unwrap_or_default(), name: object.name_any() }
+    pub(super) fn of(kind: &'static str, object: &impl ResourceExt) -> Self {
+        Self { kind, namespace: object.namespace().unwrap_or_default(), name: object.name_any() }
     }
 }
 

@@ -13,7 +13,6 @@ mod declarations;
 pub mod desired;
 mod diagnosis;
 mod full;
-mod holder;
 pub mod index;
 mod maintenance;
 pub mod owner;

@@ -27,7 +27,7 @@ use super::index::ObjectKey;
 use super::plan::{self, ConsumerFacts, Plan, Step};
 use super::reconciler::{NEXT_STEP, RECREATED, Reconciler, is_converging};
 use super::report::{self, Decision, Outcome, ReadOnly};
-use super::state::{State, label};
+use super::state::State;
 use super::{diagnosis, recreation, removal, restores, retention};
 use crate::connection::backup_servers;
 use crate::connection::problem::Problem;
@@ -52,16 +52,6 @@ pub async fn reconcile<K: Asset>(object: Arc<K>, state: Arc<State>) -> Result<Ac
     result
 }
 
-/// The controller's error policy: requeue with backoff.
-#[must_use]
-#[expect(clippy::needless_pass_by_value, reason = "the controller hands over its own reference")]
-pub fn after_error<K: Asset>(object: Arc<K>, error: &Error, state: Arc<State>) -> Action {
-    let key = ObjectKey::of(object.as_ref());
-    let pause = state.context.backoff(&label(&key));
-    tracing::warn!(object = label(&key), %error, pause_ms = pause.as_millis(), "reconcile failed");
-    Action::requeue(pause)
-}
-
 async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
     let annotations = object.annotations();
     if !state.context.settings.manages(object) {
@@ -69,7 +59,7 @@ async fn run<K: Asset>(object: &K, state: &State) -> Result<Action, Error> {
     }
     let mut reconciler = Reconciler {
         object,
-        key: ObjectKey::of(object),
+        key: ObjectKey::of(K::KIND, object),
         uid: object.uid().ok_or(Error::Incomplete("uid"))?,
         state,
         read_only: ReadOnly::of(|key| annotations.get(key).cloned(), object.options().mode),

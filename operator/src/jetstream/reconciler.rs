@@ -20,7 +20,6 @@ use kube::runtime::events::Event;
 use kube::{Api, ResourceExt};
 
 use super::asset::{Asset, Found, Status, Target};
-use super::holder::{self, Holder};
 use super::index::{Entry, ObjectKey};
 use super::maintenance;
 use super::owner::Mark;
@@ -34,6 +33,7 @@ use crate::connection::resolver::Key;
 use crate::error::Error;
 use crate::kubernetes::renames;
 use crate::lag;
+use crate::owners::Holder;
 
 /// The requeue delay of a stalled resource.
 const STALLED_PAUSE: Duration = Duration::from_secs(300);
@@ -154,17 +154,18 @@ impl<K: Asset> Reconciler<'_, K> {
         let Some(owner) = found.metadata().and_then(|metadata| mark.other_here(metadata)) else {
             return Ok(false);
         };
-        let holder = match holder::find(&self.state.context, owner).await? {
-            Holder::Gone => return Ok(true),
-            Holder::Unknown => return Ok(false),
-            Holder::Present(holder) => holder,
+        let (kind, holder) = match owner.find(&self.state.context.client).await? {
+            Holder::Present(kind, holder) => (kind, holder),
+            other => return Ok(matches!(other, Holder::Gone)),
         };
-        if holder.target.is_some() && holder.target != self.object.target() {
+        let name = |field: &str| holder.data["status"][field].as_str();
+        let declared = name("streamName").map(|stream| Target::new(stream, name("consumerName")));
+        if declared.is_some() && declared != self.object.target() {
             return Ok(true);
         }
-        if holder.is_deleted {
-            self.state.remember(&holder.uid, |memory| memory.claimed = Some(Timestamp::now()));
-            self.state.wake([holder.key]);
+        if holder.metadata.deletion_timestamp.is_some() {
+            self.state.remember(owner.uid, |memory| memory.claimed = Some(Timestamp::now()));
+            self.state.wake([ObjectKey::of(kind, &*holder)]);
         }
         Ok(false)
     }

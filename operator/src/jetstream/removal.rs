@@ -22,7 +22,6 @@ use super::reconciler::Reconciler;
 use super::report;
 use super::state::label;
 use super::successor::{self, Successor};
-use crate::connection::jetstream::Js;
 use crate::connection::problem::Problem;
 use crate::error::Error;
 use crate::events;
@@ -38,8 +37,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 enum End {
     /// The finalizer can be removed, with this event.
     Released(EventType, &'static str, String),
-    /// The finalizer can be removed, and this resource takes over the stream or consumer described.
-    HandedOver(Successor, String),
     /// The deletion has to wait.
     Waits(Problem),
 }
@@ -69,20 +66,6 @@ pub async fn run<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<Action, Err
     };
     match end {
         End::Released(type_, reason, note) => release(reconciler, type_, reason, note).await,
-        End::HandedOver(Successor { key, is_confirmed }, what) => {
-            let other = match key.namespace == reconciler.key.namespace {
-                true => format!("{} `{}`", key.kind, key.name),
-                false => "a resource in another namespace".to_owned(),
-            };
-            let (type_, cause) = match is_confirmed {
-                true => (EventType::Normal, "declares it too"),
-                false => (EventType::Warning, "declares the same name and cannot connect yet"),
-            };
-            let note = format!("{what} stays on the server, because {other} {cause}");
-            let action = release(reconciler, type_, "Retained", note).await?;
-            reconciler.state.wake([key]);
-            Ok(action)
-        }
         End::Waits(problem) => {
             let in_the_way =
                 problem.is_unreachable() || problem.stalled_reason().is_some_and(|r| r != Reason::Protected);
@@ -111,11 +94,7 @@ async fn release<K: Asset>(
 /// Plans and applies the deletion.
 async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
     let Some(target) = reconciler.object.target() else {
-        return Ok(End::Released(
-            EventType::Normal,
-            "Deleted",
-            "the resource never had a valid name".to_owned(),
-        ));
+        return Ok(End::Released(EventType::Normal, "Deleted", "it never had a valid name".to_owned()));
     };
     let (shared, timeout, missing) = connect(reconciler, &target).await?;
     let js = shared.js(timeout, &reconciler.state.context.metrics);
@@ -128,7 +107,6 @@ async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
     let protected = options.deletion_protection == DeletionProtection::NonEmpty && !overridden;
     let none = BTreeMap::new();
     let observed = found.as_ref().map(|found| (found.metadata().unwrap_or(&none), found.is_empty()));
-    let what = target.to_string();
     let rules = DeletionRules { protected, managed: reconciler.status().managed() };
     let mut removal = plan::removal(observed, mark.as_ref(), options.adoption_policy, rules);
     if let (Removal::Foreign(owner), Some(mark), Some(found)) = (&mut removal, &mark, &found)
@@ -137,45 +115,50 @@ async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
         "no resource".clone_into(owner);
     }
     if let (Removal::Delete | Removal::Protected, Some(found)) = (&removal, &found)
-        && let Some(successor) = successor::find(reconciler, &target, found).await?
+        && let Some(Successor { key, is_confirmed }) = successor::find(reconciler, &target, found).await?
     {
         // The owner mark stays: the successor adopts a stream whose owner is gone.
-        return Ok(End::HandedOver(successor, what));
+        let other = match key.namespace == reconciler.key.namespace {
+            true => format!("{} `{}`", key.kind, key.name),
+            false => "a resource in another namespace".to_owned(),
+        };
+        let (type_, cause) = match is_confirmed {
+            true => (EventType::Normal, "declares it too"),
+            false => (EventType::Warning, "declares the same name and cannot connect yet"),
+        };
+        let note = format!("{target} stays on the server, because {other} {cause}");
+        return Ok(End::Released(type_, "Retained", note));
     }
     if protected && matches!(removal, Removal::Delete) {
         target.confirm_empty(&js).await?;
     }
-    apply(reconciler, (&js, &shared), (&target, what), removal).await
-}
-
-/// Takes the planned step for the stream or consumer that `what` describes.
-async fn apply<K: Asset>(
-    reconciler: &Reconciler<'_, K>,
-    (js, shared): (&Js<'_>, &Shared),
-    (target, what): (&Target, String),
-    removal: Removal,
-) -> Result<End, Problem> {
     match removal {
-        Removal::Gone => Ok(End::Released(EventType::Normal, "Deleted", format!("{what} no longer exists"))),
+        Removal::Gone => {
+            Ok(End::Released(EventType::Normal, "Deleted", format!("{target} no longer exists")))
+        }
         Removal::Foreign(other) => {
-            let text = format!("{what} was not deleted, because it belongs to {other}");
+            let text = format!("{target} was not deleted, because it belongs to {other}");
             Ok(End::Released(EventType::Warning, "Retained", text))
         }
         Removal::Protected => Ok(End::Waits(Problem::stalled(
             Reason::Protected,
             format!(
-                "{what} is not empty and deletionProtection is NonEmpty: empty it, or annotate the resource with {}: {}",
+                "{target} is not empty and deletionProtection is NonEmpty: empty it, or annotate the resource with {}: {}",
                 annotation::DELETION_OVERRIDE,
                 reconciler.key.name
             ),
         ))),
         Removal::Delete => {
             reconciler.state.context.writer.checkpoint()?;
-            delete(js, shared, target).await?;
-            match target.fetch(js).await? {
-                None => Ok(End::Released(EventType::Normal, "Deleted", format!("{what} was deleted"))),
+            shared.wrote(&target);
+            match &target.consumer {
+                None => js.delete_stream(&target.stream).await?,
+                Some(name) => js.delete_consumer(&target.stream, name).await?,
+            }
+            match target.fetch(&js).await? {
+                None => Ok(End::Released(EventType::Normal, "Deleted", format!("{target} was deleted"))),
                 Some(_) => {
-                    Ok(End::Waits(Problem::transient(Reason::NatsError, format!("{what} still exists"))))
+                    Ok(End::Waits(Problem::transient(Reason::NatsError, format!("{target} still exists"))))
                 }
             }
         }
@@ -209,14 +192,6 @@ async fn connect<K: Asset>(
     }
 }
 
-async fn delete(js: &Js<'_>, shared: &Shared, target: &Target) -> Result<(), Problem> {
-    shared.wrote(target);
-    match &target.consumer {
-        None => js.delete_stream(&target.stream).await,
-        Some(name) => js.delete_consumer(&target.stream, name).await,
-    }
-}
-
 /// Releases the finalizer if the server can no longer be reached for a lasting reason.
 async fn give_up<K: Asset>(reconciler: &Reconciler<'_, K>, problem: Problem) -> Result<End, Error> {
     let release = |note: String| Ok(End::Released(EventType::Warning, "Retained", note));
@@ -232,7 +207,6 @@ async fn give_up<K: Asset>(reconciler: &Reconciler<'_, K>, problem: Problem) -> 
         Some(Reason::ClusterMissing) => {
             return release(format!("the NatsCluster no longer exists: {problem}"));
         }
-        // A NatsAccount goes only when it has no streams or was told to leave them on disk.
         Some(Reason::AccountMissing) if account.is_some_and(AccountRef::is_nats_account) => {
             return release(format!("the NatsAccount no longer exists: {problem}"));
         }

@@ -192,7 +192,13 @@ pub fn findings(
             &healthy.message,
         );
     }
-    let mut all = vec![ready, reconciled(result), stalled(result), synced(result), healthy];
+    let [reconciled, stalled] = match result {
+        Ok(Decision { outcome: Outcome::Refused(reason), reason: text, .. }) => {
+            progress(Some(&Problem::stalled(*reason, text)))
+        }
+        result => progress(result.as_ref().err()),
+    };
+    let mut all = vec![ready, reconciled, stalled, synced(result), healthy];
     if holds.paused {
         all.push(finding(
             ConditionType::Paused,
@@ -282,29 +288,18 @@ fn ready(result: &Result<Decision, Problem>, found: Option<&Found>) -> Finding {
     }
 }
 
-fn reconciled(result: &Result<Decision, Problem>) -> Finding {
-    match result {
-        Err(problem) => finding(ConditionType::Reconciled, false, problem.reason(), problem.to_string()),
-        Ok(Decision { outcome: Outcome::Refused(reason), reason: text, .. }) => {
-            finding(ConditionType::Reconciled, false, *reason, text.clone())
-        }
-        Ok(_) => finding(ConditionType::Reconciled, true, Reason::Success, "the last reconcile succeeded"),
-    }
-}
-
-fn stalled(result: &Result<Decision, Problem>) -> Finding {
-    match result {
-        Err(problem) => match problem.stalled_reason() {
-            Some(reason) => finding(ConditionType::Stalled, true, reason, problem.to_string()),
-            None => {
-                finding(ConditionType::Stalled, false, Reason::Progressing, format!("{problem}; retrying"))
-            }
-        },
-        Ok(Decision { outcome: Outcome::Refused(reason), reason: text, .. }) => {
-            finding(ConditionType::Stalled, true, *reason, text.clone())
-        }
-        Ok(_) => finding(ConditionType::Stalled, false, Reason::Progressing, "reconciliation is not blocked"),
-    }
+/// `Reconciled` and `Stalled`, after a reconcile that this problem has ended, if any.
+pub(super) fn progress(problem: Option<&Problem>) -> [Finding; 2] {
+    use ConditionType::{Reconciled, Stalled};
+    let Some(problem) = problem else {
+        let stalled = finding(Stalled, false, Reason::Progressing, "reconciliation is not blocked");
+        return [finding(Reconciled, true, Reason::Success, "the last reconcile succeeded"), stalled];
+    };
+    let stalled = match problem.stalled_reason() {
+        Some(reason) => finding(Stalled, true, reason, problem.to_string()),
+        None => finding(Stalled, false, Reason::Progressing, format!("{problem}; retrying")),
+    };
+    [finding(Reconciled, false, problem.reason(), problem.to_string()), stalled]
 }
 
 fn synced(result: &Result<Decision, Problem>) -> Finding {
@@ -434,14 +429,8 @@ fn replicas_healthy(cluster: Option<&ClusterInfo>) -> Finding {
 /// The conditions of a resource whose deletion is blocked.
 #[must_use]
 pub fn deleting(problem: &Problem) -> Vec<Finding> {
-    vec![
-        finding(ConditionType::Ready, false, Reason::Deleting, problem.to_string()),
-        finding(ConditionType::Reconciled, false, problem.reason(), problem.to_string()),
-        match problem.stalled_reason() {
-            Some(reason) => finding(ConditionType::Stalled, true, reason, problem.to_string()),
-            None => finding(ConditionType::Stalled, false, Reason::Progressing, "deletion is in progress"),
-        },
-    ]
+    let [reconciled, stalled] = progress(Some(problem));
+    vec![finding(ConditionType::Ready, false, Reason::Deleting, problem.to_string()), reconciled, stalled]
 }
 
 /// The event for a changed condition, if it deserves one.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::jetstream::consumer::ConsumerInfo;
 use api::jetstream::stream::{Retention, StreamInfo};
 use kube::runtime::events::EventType;
 
@@ -25,10 +26,8 @@ pub(super) async fn check_consumers<K: Asset>(
             return Ok(Vec::new());
         }
         let all = js.consumers(&config.name, |_| true).await?;
-        Ok(all
-            .into_iter()
-            .map(|it| (consumer(config, &it), Some(it.config.unwrap_or_default().metadata)))
-            .collect())
+        let candidate = |it: ConsumerInfo| (consumer(config, &it), it.config.map(|own| own.metadata));
+        Ok(all.into_iter().map(candidate).collect())
     };
     let known = (status.retained(), stream.state.consumer_count);
     if let Some(found) = survey(&reconciler.state.context, reconciler.object, known, consumers).await {

@@ -34,17 +34,6 @@ pub enum Desired {
     Consumer(Box<DesiredConsumer>),
 }
 
-impl Desired {
-    /// Name of the stream that is managed, or whose consumer is.
-    #[must_use]
-    pub fn stream_name(&self) -> &str {
-        match self {
-            Self::Stream(config) => &config.name,
-            Self::Consumer(consumer) => &consumer.stream,
-        }
-    }
-}
-
 impl From<SpecProblem> for Problem {
     fn from(problem: SpecProblem) -> Self {
         // A server's words may hold what the spec says, and that may be long.

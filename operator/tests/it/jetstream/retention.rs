@@ -5,6 +5,7 @@ use ::crd::jetstream::status::Retained;
 use ::crd::jetstream::{Account, Consumer, KeyValue, ObjectStore, Stream, finalizer};
 use ::crd::{NatsAccount, NatsBackup, NatsCluster, NatsRestore};
 use futures::future::join_all;
+use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use operator::jetstream::asset::Asset;
@@ -300,6 +301,18 @@ async fn finalizers_and_tombstones_of_the_last_release_go_and_leave_the_data() {
         refusal.starts_with("1 resources") && refusal.contains("Account"),
         "only the Account has a finalizer: {refusal}"
     );
+}
+
+#[tokio::test]
+async fn the_uninstall_hook_outwaits_a_release_that_took_its_credentials_along() {
+    let (world, broker, _) = shipped_world().await;
+    ready::<Stream>(&world, "s", stream("s", json!({ "deletionPolicy": "Delete" }))).await;
+    super::until_account(&world, "main").await;
+    delete::<Secret>(&world, "login").await;
+    world.api::<Account>().delete("main", &DeleteParams::default()).await.unwrap();
+    world.api::<Stream>().delete("s", &DeleteParams::default()).await.unwrap();
+    operator::uninstall::run(apiserver::operator().await, &settings(&world.namespace), false).await.unwrap();
+    assert_eq!(messages(&broker.person("a"), "s").await, None);
 }
 
 async fn until_stalled_is<K: Object>(world: &World, expected: &str) {
