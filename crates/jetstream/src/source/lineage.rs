@@ -19,7 +19,7 @@ use store::stream::State;
 use super::hash;
 use super::mark::ANCESTORS_MAX;
 use super::origin::{IDENTITY, index_name};
-use super::receipt::SHARED_HEADER;
+use super::receipt::{CONTINUED_HEADER, SHARED_HEADER};
 use crate::facts::StreamFacts;
 
 /// The header with the origin's ancestors, in the response to a source or mirror.
@@ -102,8 +102,8 @@ impl Lineage {
         !self.ancestors.is_empty()
     }
 
-    /// The header block of a response to a source or mirror. `shared` is the result of checking its receipt.
-    pub(crate) fn headers(&self, shared: Option<u64>) -> Vec<u8> {
+    /// The header block of a response to a source or mirror. The arguments result from checking its receipt.
+    pub(crate) fn headers(&self, shared: Option<u64>, continued: Option<u64>) -> Vec<u8> {
         let mut headers = header::Builder::new(64);
         headers.line(IDENTITY, self.identity.as_bytes());
         if self.has_ancestors() {
@@ -111,6 +111,9 @@ impl Lineage {
         }
         if let Some(sequence) = shared {
             headers.number(SHARED_HEADER, sequence);
+        }
+        if let Some(sequence) = continued {
+            headers.number(CONTINUED_HEADER, sequence);
         }
         headers.finish()
     }
@@ -150,13 +153,12 @@ impl Lineage {
         })
     }
 
-    /// The sequence to which this origin went back, if a mirror has later messages of another history.
-    pub(super) fn find_divergence(&self, followed: &Self, last_sequence: u64) -> Option<u64> {
+    /// The sequence to which this origin went back, if a mirror has later messages of another history. A stream
+    /// that was created again shares nothing with its predecessor, unless it has shown that it has `continued` that far.
+    pub(super) fn find_divergence(&self, followed: &Self, last_sequence: u64, continued: u64) -> Option<u64> {
         let [origin, followed] = [self, followed].map(|lineage| lineage.clone().after_refetch());
-        // As on nats-server, a mirror follows a stream that was deleted and created again.
-        let shared =
-            origin.shared_with(&followed, last_sequence).or_else(|| self.has_ancestors().then_some(0));
-        shared.filter(|shared| *shared < last_sequence)
+        Some(origin.shared_with(&followed, last_sequence).unwrap_or(continued))
+            .filter(|shared| *shared < last_sequence)
     }
 
     fn after_refetch(mut self) -> Self {
@@ -317,8 +319,14 @@ mod tests {
     #[test]
     fn a_mirror_stops_if_its_history_is_no_longer_among_the_ancestors() {
         let after = |count: i64| (0..count).fold(created(1), |own, number| branch(&own, 2 + number, 5));
-        assert_eq!([8, 9].map(|count| after(count).find_divergence(&created(1), 5)), [None, Some(0)]);
+        assert_eq!([8, 9].map(|count| after(count).find_divergence(&created(1), 5, 0)), [None, Some(0)]);
         assert_eq!(Lineage::try_from(String::from(after(9))), Ok(after(9)));
+    }
+
+    #[test]
+    fn a_mirror_with_messages_follows_an_unrelated_stream_only_as_far_as_that_continues_it() {
+        let diverges = |(last, continued)| created(2).find_divergence(&created(1), last, continued);
+        assert_eq!([(0, 0), (5, 0), (5, 4), (5, 5)].map(diverges), [None, Some(0), Some(4), None]);
     }
 
     #[test]

@@ -412,7 +412,8 @@ impl Source {
         }
         let origin = Lineage::of_response(&message.headers);
         let followed = ctx.lineages.origins.get(self.index());
-        let by_lineage = origin.as_ref().and_then(|origin| self.find_divergence(ctx, origin, followed));
+        let continued = receipt::continued_sequence(&message.headers);
+        let by_lineage = origin.as_ref().and_then(|own| self.find_divergence(ctx, own, followed, continued));
         if let Some(shared) = self.diverged_after.take().or(by_lineage) {
             self.fail_as_diverged(ctx, shared);
             return Outcome::Nothing;
@@ -500,12 +501,13 @@ impl Source {
         ctx: &Context<'_>,
         origin: &Lineage,
         followed: Option<&Lineage>,
+        continued: u64,
     ) -> Option<u64> {
         if self.kind != Kind::Mirror || ctx.last_sequence < self.config.opt_start_seq {
             return None;
         }
         match followed {
-            Some(followed) => origin.find_divergence(followed, ctx.last_sequence),
+            Some(followed) => origin.find_divergence(followed, ctx.last_sequence, continued),
             None => origin.find_unrecorded_divergence(&ctx.state),
         }
     }

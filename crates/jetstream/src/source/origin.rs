@@ -20,6 +20,9 @@ use crate::facts::StreamFacts;
 
 const API: &str = "$JS.API";
 const API_LEVEL: &[u8] = b"Nats-Required-Api-Level";
+/// The API level of a request for a durable consumer, and of one that expects an identity.
+const API_LEVEL_SOURCING: &[u8] = b"4";
+const API_LEVEL_IDENTITY: &[u8] = b"5";
 /// An API level that no server has.
 const API_LEVEL_REFUSED: &[u8] = b"1000000";
 /// The header with the identity of the origin, in requests and responses.
@@ -185,10 +188,11 @@ pub(super) fn probe(facts: &StreamFacts, kind: Kind, source: &StreamSource, repl
     probe
 }
 
-/// Whether the reader would continue after its own last sequence in a recreated stream. A source asks for an
+/// Whether the reader would continue after its own last sequence in a recreated stream. A source expects an
 /// identity, and starts again if that has changed. A configured consumer has its own position.
 pub(crate) fn keeps_position(request_headers: &[u8]) -> bool {
-    codec::header::find(request_headers, IDENTITY).is_none()
+    let find = |name| codec::header::find(request_headers, name);
+    find(IDENTITY).is_none() || find(API_LEVEL) == Some(API_LEVEL_SOURCING)
 }
 
 /// Subject of the request that creates the consumer of this name, or resets the configured one.
@@ -248,12 +252,13 @@ impl ConsumerRequest<'_> {
         }
         let mut built = Builder::new(96);
         if self.level == Level::Identity {
-            built.line(API_LEVEL, b"5").line(IDENTITY, self.identity.as_bytes());
-        } else if self.kind == Kind::Mirror && self.source.consumer.is_some() {
-            // The response to a reset has the identity only on request.
+            built.line(API_LEVEL, API_LEVEL_IDENTITY).line(IDENTITY, self.identity.as_bytes());
+        } else if self.kind == Kind::Source || self.source.consumer.is_none() {
+            built.line(API_LEVEL, API_LEVEL_SOURCING);
+        }
+        if self.kind == Kind::Mirror {
+            // The response to a reset, and any response of nats-server, has the identity only on request.
             built.line(IDENTITY, b"");
-        } else {
-            built.line(API_LEVEL, b"4");
         }
         self.receipt.into_iter().for_each(|receipt| receipt.write(&mut built));
         built.finish().into()

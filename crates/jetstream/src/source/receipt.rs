@@ -18,6 +18,8 @@ use super::delivery::{Delivery, decimal};
 const RECEIPT_HEADER: &[u8] = b"Myelin-Last-Received";
 /// The header of a refusal with the last sequence that the origin and the reader certainly share.
 pub const SHARED_HEADER: &[u8] = b"Myelin-Shared-Sequence";
+/// The header of a response with the result of [`Receipt::find_continuation`].
+pub(super) const CONTINUED_HEADER: &[u8] = b"Myelin-Continued-Sequence";
 
 /// A message of the origin that a mirror or source has received.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +57,20 @@ impl Receipt {
                 || sequence == self.sequence && time != self.timestamp)
     }
 
+    /// If the origin is another stream than the one that this message was read from, the sequence up to which a mirror
+    /// may have come and still continue. The origin has this very message, as a mirror that has fetched it again does, or
+    /// is configured to begin after it.
+    pub(crate) fn find_continuation(&self, origin: &Origin<'_>) -> Option<u64> {
+        if *self.identity == *origin.identity {
+            return None;
+        }
+        if origin.first_sequence > self.sequence {
+            return Some(origin.first_sequence - 1);
+        }
+        let message = origin.store.load(self.sequence).ok()??;
+        (message.timestamp.0 == self.timestamp).then(|| origin.store.state().last_sequence)
+    }
+
     /// If the origin never had this message, the last sequence that it shares with the reader. An error of the store
     /// gives zero, so that the reader repeats messages and skips none.
     pub(crate) fn find_rollback(&self, origin: &Origin<'_>) -> Option<u64> {
@@ -82,6 +98,8 @@ impl Receipt {
 pub(crate) struct Origin<'a> {
     pub(crate) identity: &'a str,
     pub(crate) store: &'a dyn StreamStore,
+    /// Its configured `first_seq`.
+    pub(crate) first_sequence: u64,
     /// A mirror that has gone back fetches the same messages again.
     pub(crate) is_mirror: bool,
     /// Whether it also checks a receipt from an earlier stream of its name.
@@ -93,6 +111,11 @@ pub(crate) struct Origin<'a> {
 /// The sequence to which the origin has gone back, if a refusal names one.
 pub(super) fn shared_sequence(headers: &[u8]) -> Option<u64> {
     header::find(headers, SHARED_HEADER).and_then(decimal)
+}
+
+/// How far an origin with another identity continues the mirror's messages, according to its response.
+pub(super) fn continued_sequence(headers: &[u8]) -> u64 {
+    header::find(headers, CONTINUED_HEADER).and_then(decimal).unwrap_or(0)
 }
 
 /// Whether a stored message shows that the store's history never had one with this sequence and timestamp.

@@ -36,7 +36,7 @@ async fn a_source_gets_everything_of_an_origin_in_memory_after_a_restart() {
 }
 
 #[tokio::test]
-async fn a_mirror_stops_if_a_recreated_queue_has_used_its_sequences_before_it_reconnects() {
+async fn a_mirror_stops_if_a_recreated_origin_has_used_its_sequences_before_it_reconnects() {
     if !target().is_myelin() {
         return;
     }
@@ -45,7 +45,8 @@ async fn a_mirror_stops_if_a_recreated_queue_has_used_its_sequences_before_it_re
         ("workqueue", 1, 5, true),
         ("interest", 1, 5, true),
         ("workqueue", 4, 2, false),
-        ("limits", 1, 5, false),
+        ("limits", 1, 5, true),
+        ("limits", 4, 2, false),
     ] {
         let mut server = jetstream::server(&target()).await;
         let mut js = JetStream::connect(&server).await;
@@ -165,4 +166,38 @@ async fn an_edit_after_a_restore_copies_nothing_twice() {
     new.publish("a.last", "after").await;
     let has_last = |info: &Value| info["sources"][0]["seq"] == 4;
     assert_eq!(new.until("STREAM.INFO.COPY", "it has caught up", has_last).await["state"]["messages"], 5);
+}
+
+#[tokio::test]
+async fn a_mirror_stops_when_its_origin_on_nats_server_is_created_again() {
+    let Some(reference) = crate::reference() else { return };
+    let jetstream =
+        |domain| format!("server_name: {domain}\njetstream {{ store_dir: \"%DIR%/js\", domain: {domain} }}");
+    let hub = format!("{}\nleafnodes {{ listen: \"127.0.0.1:-1\" }}", jetstream("hub"));
+    let hub = testkit::Server::start(&reference, &hub).await;
+    let remote = format!("leafnodes {{ remotes: [{{ url: \"nats://{}\" }}] }}", hub.leafnode_addr());
+    let mut leaf =
+        testkit::Server::start(&testkit::Target::myelin(), &format!("{}\n{remote}", jetstream("leaf"))).await;
+    let mut origin = JetStream::connect(&hub).await;
+    origin.stream(json!({"name": "O"})).await;
+    origin.publish("O", "old").await;
+    let mut js = JetStream::connect(&leaf).await;
+    js.stream(json!({"name": "M", "mirror": {"name": "O", "external": {"api": "$JS.hub.API"}}})).await;
+    until_it_has(&mut js, "M", 1).await;
+    for is_recreated in [false, true] {
+        leaf.stop().await;
+        if is_recreated {
+            origin.ok("STREAM.DELETE.O", Value::Null).await;
+            origin.stream(json!({"name": "O"})).await;
+        }
+        for _ in 0..if is_recreated { 5 } else { 1 } {
+            origin.publish("O", "new").await;
+        }
+        leaf.restart().await;
+        js = JetStream::connect(&leaf).await;
+        js.until("STREAM.INFO.M", "it follows only the first stream", |info| {
+            info["state"]["messages"] == 2 && (info["mirror"]["error"]["err_code"] == 10029) == is_recreated
+        })
+        .await;
+    }
 }

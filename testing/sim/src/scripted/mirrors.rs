@@ -2,6 +2,7 @@
 
 mod histories;
 mod namesakes;
+mod recreated;
 mod removed;
 
 use std::sync::atomic::Ordering::Relaxed;

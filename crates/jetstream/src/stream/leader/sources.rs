@@ -216,7 +216,7 @@ impl Sources {
         let mut next =
             self.find(id).map(|source| source.handle(&mut source_context(ctx, proposer), inbox, message));
         while let Some(outcome) = next {
-            if !matches!(outcome, Outcome::Nothing) {
+            if !matches!(outcome, Outcome::Nothing) || lacks_lineage(&ctx.state) {
                 self.record_lineage(ctx, proposer, id);
             }
             match outcome {
@@ -350,6 +350,13 @@ pub(super) fn dismiss_readers(ctx: &mut Context<'_>) {
         let (subject, headers) = (config.deliver_subject.clone().into(), LEADERSHIP_CHANGE.into());
         ctx.env.effects.push(Effect::Send(Send { subject, reply: None, headers, payload: Bytes::new() }));
     }
+}
+
+/// Whether a mirror has sequences of an unknown history, as after a migration. It would not notice a new origin.
+fn lacks_lineage(state: &ReplicatedState) -> bool {
+    state.config().mirror.is_some()
+        && state.lineages.origins.is_empty()
+        && state.store.state().last_sequence > 0
 }
 
 fn source_context<'a>(ctx: &'a mut Context<'_>, proposer: &Proposer) -> source::Context<'a> {

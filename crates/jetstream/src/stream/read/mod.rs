@@ -10,7 +10,7 @@ mod parked;
 mod subject_page;
 
 use api::error::jetstream::ErrorCode;
-use api::jetstream::stream::{Retention, StreamInfo};
+use api::jetstream::stream::StreamInfo;
 
 pub(super) use consumers::find_consumer;
 pub(super) use description::{Description, Descriptions};
@@ -94,21 +94,23 @@ pub(super) fn answer(
 
 fn lineage(state: &ReplicatedState, emptied: i64, headers: &[u8]) -> Response {
     let lineage = state.lineages.current(&state.facts, emptied);
+    let is_mirror = state.config().mirror.is_some();
     let origin = Origin {
         identity: lineage.identity(),
         store: &*state.store,
-        is_mirror: state.config().mirror.is_some(),
-        // An interest stream or work queue deletes the messages that a mirror skips. If the stream has ancestors,
-        // the mirror detects the divergence from the lineage instead.
-        checks_other_streams: state.config().retention != Retention::Limits
-            && !lineage.has_ancestors()
-            && keeps_position(headers),
+        first_sequence: state.config().first_seq,
+        is_mirror,
+        // If the stream has ancestors, a mirror detects the divergence from the lineage instead. But the lineage of a
+        // mirror expects the same messages back, whatever its own origin has become.
+        checks_other_streams: (is_mirror || !lineage.has_ancestors()) && keeps_position(headers),
         term_start: state.facts.term_start,
     };
-    let shared = Receipt::of_request(headers).and_then(|receipt| receipt.find_rollback(&origin));
+    let receipt = Receipt::of_request(headers);
+    let shared = receipt.as_ref().and_then(|receipt| receipt.find_rollback(&origin));
+    let continued = receipt.as_ref().and_then(|receipt| receipt.find_continuation(&origin));
     Response::Lineage {
         identity: lineage.identity().to_owned(),
-        headers: lineage.headers(shared),
+        headers: lineage.headers(shared, continued),
         has_gone_back: shared.is_some(),
     }
 }

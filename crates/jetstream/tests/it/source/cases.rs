@@ -184,7 +184,7 @@ fn promoted_mirror_takes_nothing_more_from_its_origin() {
 }
 
 #[test]
-fn deleted_origin_is_retried_with_backoff_and_read_once_it_is_recreated() {
+fn deleted_origin_is_retried_with_backoff_and_only_a_source_reads_its_successor() {
     let mut net = with_origin(2);
     net.create(r#"{"name":"M","mirror":{"name":"O"}}"#);
     net.create(r#"{"name":"S","sources":[{"name":"O"}]}"#);
@@ -203,10 +203,9 @@ fn deleted_origin_is_retried_with_backoff_and_read_once_it_is_recreated() {
         net.publish("O", "o.x", &[], &format!("n{number}"));
     }
     net.pass(120 * SECOND);
-    // A mirror continues after its last sequence. A source detects that the origin was recreated.
-    assert_eq!(net.bodies("M"), ["m1", "m2", "n3", "n4"]);
+    assert_eq!(net.bodies("M"), ["m1", "m2"]);
     assert_eq!(net.bodies("S"), ["m1", "m2", "n1", "n2", "n3", "n4"]);
-    assert_eq!((net.mirror("M").error, net.mirror("M").lag), (None, 0));
+    assert_eq!(net.mirror("M").error.map(|error| error.err_code), Some(10029));
     assert_eq!(net.info("S").sources[0].seq, 4);
 }
 
