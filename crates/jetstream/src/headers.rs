@@ -31,10 +31,13 @@ pub(crate) struct Known<'a> {
     pub(crate) api_level: Option<&'a [u8]>,
     pub(crate) marker_reason: Option<&'a [u8]>,
     pub(crate) kv_operation: Option<&'a [u8]>,
+    /// Present on a dead letter that is on its way to its stream.
+    pub(crate) job_durability: Option<&'a [u8]>,
 }
 
 pub(crate) const MESSAGE_ID: &[u8] = b"Nats-Msg-Id";
 pub(crate) const EXPECTED_PREFIX: &[u8] = b"Nats-Expected-";
+pub(crate) const EXPECTED_STREAM: &[u8] = b"Nats-Expected-Stream";
 pub(crate) const EXPECTED_LAST_ID: &[u8] = b"Nats-Expected-Last-Msg-Id";
 pub(crate) const ROLLUP: &[u8] = b"Nats-Rollup";
 pub(crate) const TTL: &[u8] = b"Nats-TTL";
@@ -77,6 +80,7 @@ impl<'a> Known<'a> {
         api_level: None,
         marker_reason: None,
         kv_operation: None,
+        job_durability: None,
     };
 
     /// Parses a block.
@@ -111,7 +115,7 @@ impl<'a> Known<'a> {
     fn field(&mut self, name: &[u8]) -> Option<&mut Option<&'a [u8]>> {
         Some(match name {
             b"Nats-Msg-Id" => &mut self.message_id,
-            b"Nats-Expected-Stream" => &mut self.expected_stream,
+            EXPECTED_STREAM => &mut self.expected_stream,
             b"Nats-Expected-Last-Sequence" => &mut self.expected_last,
             b"Nats-Expected-Last-Subject-Sequence" => &mut self.expected_last_subject,
             b"Nats-Expected-Last-Subject-Sequence-Subject" => &mut self.expected_last_subject_filter,
@@ -134,6 +138,7 @@ impl<'a> Known<'a> {
             b"Nats-Required-Api-Level" => &mut self.api_level,
             b"Nats-Marker-Reason" => &mut self.marker_reason,
             b"KV-Operation" => &mut self.kv_operation,
+            crate::durability::HEADER => &mut self.job_durability,
             _ => return None,
         })
     }

@@ -8,6 +8,7 @@ mod clock;
 pub mod command;
 pub mod consumer;
 pub mod dead_letter;
+mod durability;
 mod duration;
 pub mod effect;
 pub mod facts;

@@ -13,6 +13,10 @@ use crate::target;
 const ROUNDS: u64 = 6;
 /// Messages of a round.
 const MESSAGES: u64 = 40;
+/// `A` imports the subject of the dead letters from `B`.
+const IMPORTING_ACCOUNTS: &str = "accounts {
+        A { jetstream: on, users: [{user: a, password: p}], imports: [{service: {account: B, subject: dead.work}}] }
+        B { jetstream: on, users: [{user: b, password: p}], exports: [{service: dead.work}] } }";
 
 /// A server with a work queue whose consumer writes dead letters. `None` if the server is not ours.
 async fn with_queue() -> Option<(Server, JetStream)> {
@@ -497,10 +501,7 @@ async fn a_sequence_that_is_used_again_after_a_restore_ignores_old_acks_and_has_
 
 #[tokio::test]
 async fn the_answer_to_a_dead_letter_returns_through_a_service_import() {
-    let accounts = "accounts {
-        A { jetstream: on, users: [{user: a, password: p}], imports: [{service: {account: B, subject: dead.work}}] }
-        B { jetstream: on, users: [{user: b, password: p}], exports: [{service: dead.work}] } }";
-    let server = Server::start(&testkit::Target::myelin(), &format!("{CONFIG}\n{accounts}")).await;
+    let server = Server::start(&testkit::Target::myelin(), &format!("{CONFIG}\n{IMPORTING_ACCOUNTS}")).await;
     let mut importer = JetStream::user(&server, "a", "p").await;
     let mut exporter = JetStream::user(&server, "b", "p").await;
     let mut watcher = testkit::Client::user(&server, "b", "p").await;
@@ -521,4 +522,96 @@ async fn the_answer_to_a_dead_letter_returns_through_a_service_import() {
     with_graveyard(&mut exporter).await;
     until_letters(&mut importer, 1, 0).await;
     assert_eq!((messages(&mut importer, "WORK").await, messages(&mut exporter, "DEAD").await), (0, 1));
+}
+
+/// `answering` subscribes to the letters of a job, and answers each of two attempts. `holder` then gets a stream for them.
+async fn assert_only_the_stream_ends_the_job(
+    js: &mut JetStream,
+    answering: &mut testkit::Client,
+    holder: &mut JetStream,
+) {
+    answering.subscribe("dead.work", "1").await;
+    answering.flush().await;
+    js.publish("work.a", "job").await;
+    let job = fetch_one(js).await;
+    confirm(js, &job, "+TERM").await;
+    for attempt in 0..2 {
+        let reply = answering.message().await.reply.unwrap();
+        for body in ["", "+ACK", "+TERM", r#"{"stream":"ALERTS","seq":1}"#] {
+            answering.publish(&reply, body).await;
+        }
+        answering.flush().await;
+        if attempt == 0 {
+            with_graveyard(holder).await;
+        }
+    }
+    until_letters(js, 1, 0).await;
+    assert_eq!((messages(js, "WORK").await, messages(holder, "DEAD").await), (0, 1));
+    let letter = holder.fetch_wait("DEAD", "r", 1).await.remove(0);
+    assert!(!letter.headers.contains("Durability") && !letter.headers.contains("Expected"), "{letter:?}");
+}
+
+async fn create_queue(js: &mut JetStream) {
+    js.stream(json!({"name": "WORK", "subjects": ["work.>"], "retention": "workqueue"})).await;
+    js.consumer("WORK", worker()).await;
+}
+
+#[tokio::test]
+async fn a_subscriber_that_answers_a_dead_letter_ends_no_job() {
+    let Some((server, mut js)) = with_queue().await else { return };
+    let (mut answering, mut holder) =
+        (testkit::Client::ready(&server).await, JetStream::connect(&server).await);
+    assert_only_the_stream_ends_the_job(&mut js, &mut answering, &mut holder).await;
+}
+
+#[tokio::test]
+async fn a_subscriber_behind_a_service_import_does_not_use_up_the_reply_of_a_dead_letter() {
+    let server = Server::start(&testkit::Target::myelin(), &format!("{CONFIG}\n{IMPORTING_ACCOUNTS}")).await;
+    let (mut js, mut holder) =
+        (JetStream::user(&server, "a", "p").await, JetStream::user(&server, "b", "p").await);
+    create_queue(&mut js).await;
+    let mut answering = testkit::Client::user(&server, "b", "p").await;
+    assert_only_the_stream_ends_the_job(&mut js, &mut answering, &mut holder).await;
+}
+
+/// A hub of this kind, and a leafnode of ours with the work queue.
+async fn queue_on_a_leafnode(hub: &testkit::Target) -> ([Server; 2], JetStream) {
+    let jetstream =
+        |domain| format!("server_name: {domain}\njetstream {{ store_dir: \"%DIR%/js\", domain: {domain} }}");
+    let hub =
+        Server::start(hub, &format!("{}\nleafnodes {{ listen: \"127.0.0.1:-1\" }}", jetstream("hub"))).await;
+    let remote = format!("leafnodes {{ remotes: [{{ url: \"nats://{}\" }}] }}", hub.leafnode_addr());
+    let leaf = Server::start(&testkit::Target::myelin(), &format!("{}\n{remote}", jetstream("leaf"))).await;
+    let mut js = JetStream::connect(&leaf).await;
+    create_queue(&mut js).await;
+    ([hub, leaf], js)
+}
+
+#[tokio::test]
+async fn a_stream_behind_a_leafnode_confirms_a_dead_letter() {
+    let ([hub, leaf], mut js) = queue_on_a_leafnode(&testkit::Target::myelin()).await;
+    let (mut answering, mut holder) = (testkit::Client::ready(&leaf).await, JetStream::connect(&hub).await);
+    assert_only_the_stream_ends_the_job(&mut js, &mut answering, &mut holder).await;
+}
+
+#[tokio::test]
+async fn nats_server_stores_no_dead_letter_and_the_job_stays() {
+    let Some(reference) = crate::reference() else { return };
+    let ([hub, _leaf], mut js) = queue_on_a_leafnode(&reference).await;
+    let mut holder = JetStream::connect(&hub).await;
+    with_graveyard(&mut holder).await;
+    js.publish("work.a", "job").await;
+    let job = fetch_one(&mut js).await;
+    confirm(&mut js, &job, "+TERM").await;
+    js.until("CONSUMER.INFO.WORK.w", "the refusal shows", |info| {
+        info["dead_letters"]["last_error"].to_string().contains("cannot confirm that it keeps dead letters")
+    })
+    .await;
+    assert_eq!((messages(&mut js, "WORK").await, messages(&mut holder, "DEAD").await), (1, 0));
+
+    holder.ok("STREAM.DELETE.DEAD", Value::Null).await;
+    with_graveyard(&mut js).await;
+    let source = json!({"name": "DEAD", "external": {"api": "$JS.leaf.API"}});
+    holder.stream(json!({"name": "ARCHIVE", "sources": [source]})).await;
+    holder.until("STREAM.INFO.ARCHIVE", "it has the letter", |info| info["state"]["messages"] == 1).await;
 }

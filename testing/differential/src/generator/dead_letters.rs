@@ -7,8 +7,9 @@ use crate::step::{Action, LETTERS, Step, StreamId};
 
 impl Generator {
     pub(super) fn create_letter_stream(&mut self) -> Step {
-        let storage = self.pick(&["file", "file", "file", "file", "memory"]);
-        Step::new(Action::CreateStream, LETTERS, "", json!({"storage": storage}))
+        // A memory stream would refuse the letters of file streams.
+        let compression = self.pick(&["none", "none", "none", "none", "s2"]);
+        Step::new(Action::CreateStream, LETTERS, "", json!({"compression": compression}))
     }
 
     /// Gives most consumers that can have one a dead-letter subject, in either form.

@@ -231,7 +231,7 @@ fn misconfigured() -> Vec<Setup> {
             .load(0, 0)
             .stream(json!({"max_msgs": 10}))
             .consumer(Value::Null)
-            .is("critical RemovedUnread"),
+            .is("warning DeadLettersWaiting"),
         log("brief-letters")
             .load(0, 0)
             .stream(json!({"max_age": 5 * SECOND}))
@@ -239,7 +239,8 @@ fn misconfigured() -> Vec<Setup> {
             .is("critical RemovedUnread"),
         queue("fills-few-letters")
             .consumer(json!({"dead_letter_subject": "few-letters.a"}))
-            .answers(|_, _| "+TERM"),
+            .answers(|_, _| "+TERM")
+            .is("critical DeadLettersPending"),
         queue("fills-brief-letters")
             .consumer(json!({"dead_letter_subject": "brief-letters.a"}))
             .answers(|_, _| "+TERM"),

@@ -187,7 +187,10 @@ impl Clients {
         if let Some(reply) = message.reply.as_ref().filter(|_| !self.random.one_in(5)) {
             self.send(
                 stream,
-                Message::new(reply, if is_stored { r#"{"stream":"DEAD","seq":1}"# } else { refusal }),
+                Message::new(
+                    reply,
+                    if is_stored { r#"{"stream":"DEAD","seq":1,"kept":true}"# } else { refusal },
+                ),
                 None,
             );
         }

@@ -35,8 +35,6 @@ pub(super) enum Verb<'a> {
     Nak(Option<i64>),
     Progress,
     Terminate(&'a str),
-    /// A stream's response to a dead letter.
-    PubAck,
     Unknown,
 }
 
@@ -45,7 +43,6 @@ impl<'a> Verb<'a> {
         match body {
             b"" | b"+ACK" | b"+OK" => return Self::Ack,
             b"+WPI" => return Self::Progress,
-            [b'{', ..] => return Self::PubAck,
             _ => {}
         }
         if let Some(rest) = body.strip_prefix(b"+NXT") {
@@ -140,6 +137,6 @@ mod tests {
         assert_eq!(Verb::parse(b"-NAK soon"), Verb::Nak(None));
         assert_eq!(Verb::parse(b"+TERM because of it"), Verb::Terminate("because of it"));
         assert_eq!(Verb::parse(b"+ACKx"), Verb::Unknown);
-        assert_eq!(Verb::parse(b"{\"stream\":\"D\",\"seq\":1}"), Verb::PubAck);
+        assert_eq!(Verb::parse(b"{\"stream\":\"D\",\"seq\":1}"), Verb::Unknown);
     }
 }

@@ -6,8 +6,13 @@
 //! letter, and repeats that until a stream confirms it. Only the confirmation acknowledges the message. The
 //! dead letter's message id lets the other stream drop repeats within its duplicate window.
 //!
-//! The confirmation arrives on the original message's ack subject. While a dead letter is pending, a client's
-//! ack with a JSON object as its body therefore counts as that confirmation.
+//! The letter names the durability of its job. Its stream refuses it, or confirms that it keeps it as safely and has
+//! removed nothing for it. The reply subject is the job's ack subject with [`NO_DELIVERY`], on which nothing else counts,
+//! so a subscriber that answers ends no job.
+//!
+//! nats-server and earlier releases would store a letter unchecked, and again after each duplicate window. The letter
+//! therefore also expects a stream that cannot exist, which only they object to. Before [`Feature::CheckedLetters`], a
+//! server of the same cluster may be such a release, so its plain ack has to do.
 //!
 //! A `+TERM` gets neither a dead letter nor a confirmation if the consumer has forgotten the delivery and its
 //! filter no longer matches. For example, a crash loses the delivery of `orders.old`, and the filter changes
@@ -17,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::ApiError;
+use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::DeadLetterFailed;
 use bytes::Bytes;
 use codec::header::{self, Builder};
@@ -33,6 +39,7 @@ use crate::consumer::state::command::Operation;
 use crate::consumer::state::progress::Cause;
 use crate::consumer::state::replays::original;
 use crate::dead_letter::{ORIGINAL_PREFIX, PREFIX, job_headers};
+use crate::durability::{self, Durability};
 use crate::effect::{Advisory, Effect, Send};
 use crate::headers;
 
@@ -42,6 +49,8 @@ const RETRY: Duration = Duration::from_secs(5);
 const IN_FLIGHT_MAX: usize = 256;
 /// Bytes reserved for the added headers.
 const HEADERS_ADDED: usize = 448;
+/// The number of deliveries in a dead letter's reply subject. No worker gets such a subject.
+pub(super) const NO_DELIVERY: u32 = 0;
 
 /// The reported error after a timeout.
 const UNANSWERED: &str = "no stream has answered";
@@ -120,10 +129,11 @@ impl DeadLetterQueue {
                 return;
             }
         };
-        let headers = dead_letter_headers(ctx, working, &message, (pending.count, &cause));
+        let headers =
+            with_conditions(ctx, &dead_letter_headers(ctx, working, &message, (pending.count, &cause)));
         let subject = Bytes::copy_from_slice(working.definition().config.dead_letter_subject.as_bytes());
         self.put(sequence, now.saturating_add(RETRY), true);
-        let reply = subjects.build(&message, pending.count, pending.position, 0);
+        let reply = subjects.build(&message, NO_DELIVERY, pending.position, 0);
         let payload = message.payload;
         ctx.effects.push(Effect::Send(Send { subject, reply: Some(reply), headers, payload }));
     }
@@ -138,16 +148,22 @@ impl DeadLetterQueue {
     ) {
         let answer: PubAck = serde_json::from_slice(body).unwrap_or_default();
         let now = ctx.now();
+        let is_confirmed = answer.kept || !ctx.outside.cluster_version().allows(Feature::CheckedLetters);
         match answer.error {
             Some(error) => {
                 let text = match error.description.as_str() {
+                    _ if ErrorCode::STREAM_NOT_MATCH.is(&error) => format!(
+                        "the server of stream {:.255?} cannot confirm that it keeps dead letters; upgrade it to \
+                         this release of Myelin, or store the letters here and let that stream source them",
+                        answer.stream
+                    ),
                     "" => format!("refused with code {}", error.code),
                     text => text.to_owned(),
                 };
                 self.fail(ctx, working, sequence, (&text, now.saturating_add(RETRY)));
             }
-            None if answer.stream.is_empty() || answer.seq == 0 => {
-                // The response is not from a stream, so keep waiting.
+            None if answer.stream.is_empty() || answer.seq == 0 || !is_confirmed => {
+                // The response is not from the letter's stream, so keep waiting.
             }
             None => {
                 self.remove(sequence);
@@ -224,6 +240,8 @@ impl DeadLetterQueue {
 struct PubAck {
     stream: String,
     seq: u64,
+    /// The stream has checked the letter's conditions.
+    kept: bool,
     error: Option<ApiError>,
 }
 
@@ -249,7 +267,7 @@ fn dead_letter_headers(
     working: &WorkingCopy,
     message: &Message,
     why: (u32, &Cause),
-) -> Bytes {
+) -> Vec<u8> {
     let (definition, state) = (working.definition(), working.state());
     let (stream, consumer, sequence) = (ctx.facts.name(), &*definition.name, original(message.sequence));
     let (deliveries, cause) = why;
@@ -286,7 +304,7 @@ fn dead_letter_headers(
     if let Some(original) = header::find(&message.headers, headers::MESSAGE_ID) {
         built.line(b"Nats-Dead-Letter-Msg-Id", original);
     }
-    let Some(signer) = state.signer() else { return built.finish().into() };
+    let Some(signer) = state.signer() else { return built.finish() };
     for (name, value) in header::fields(&message.headers) {
         if !is_kept(name) && name != headers::MESSAGE_ID {
             built.line(&[ORIGINAL_PREFIX, name].concat(), value);
@@ -294,7 +312,17 @@ fn dead_letter_headers(
     }
     let unsigned = built.finish();
     let signature = signer.sign(&Message { headers: job_headers(&unsigned).into(), ..message.clone() });
-    Builder::with(&unsigned, b"Nats-Dead-Letter-Signature", signature.as_bytes()).finish().into()
+    Builder::with(&unsigned, b"Nats-Dead-Letter-Signature", signature.as_bytes()).finish()
+}
+
+/// Adds the headers that tell the letter's stream what to check. It removes them again.
+fn with_conditions(ctx: &Context<'_>, letter: &[u8]) -> Bytes {
+    let mut built = Builder::from(letter, 64);
+    built.line(durability::HEADER, Durability::of(&ctx.facts.config).encode().as_bytes());
+    if ctx.outside.cluster_version().allows(Feature::CheckedLetters) {
+        built.line(headers::EXPECTED_STREAM, b"*");
+    }
+    built.finish().into()
 }
 
 /// The dead letter subject was removed from the configuration. Ends the waiting messages as if there had

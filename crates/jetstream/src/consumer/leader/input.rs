@@ -6,6 +6,7 @@ use bytes::Bytes;
 use super::Leader;
 use super::ack::{Acknowledgement, Verb, acknowledge, is_filtered_out, terminate};
 use super::advisory::Delivery;
+use super::dead_letters::NO_DELIVERY;
 use super::pull::PullMessage;
 use crate::Feature;
 use crate::consumer::context::{Context, Loss};
@@ -21,6 +22,10 @@ impl Leader {
         let (verb, state) = (Verb::parse(ack.body), self.working.state());
         let alias = state.alias_of(ack.tokens);
         let sequence = alias.unwrap_or(ack.tokens.stream_sequence);
+        if ack.tokens.deliveries == u64::from(NO_DELIVERY) && self.working.definition().settings.dead_letters
+        {
+            return self.handle_letter_response(ctx, sequence, ack.body);
+        }
         // The pull request in an ack comes from the worker that has had the message.
         let acked = matches!(verb, Verb::Next(_)).then(|| state.pending.get(&sequence)).flatten();
         let holder = acked.map_or(Holder::ANONYMOUS, |pending| pending.holder.max(Holder::ANONYMOUS));
@@ -75,14 +80,19 @@ impl Leader {
                 let may_count = ctx.outside.cluster_version().allows(Feature::TerminationCounts);
                 self.count(Loss::Terminated, usize::from(is_dropped && may_count));
             }
-            Verb::PubAck if working.state().is_given_up(sequence) => {
-                self.dead_letters.get_or_insert_default().handle_response(ctx, working, sequence, ack.body);
-                self.send_dead_letters(ctx, now);
-                return false;
-            }
-            Verb::PubAck | Verb::Unknown => {}
+            Verb::Unknown => {}
         }
         true
+    }
+
+    /// Handles a response to a dead letter, from its stream or from any subscriber.
+    fn handle_letter_response(&mut self, ctx: &mut Context<'_>, sequence: u64, body: &[u8]) {
+        if self.working.state().is_given_up(sequence) {
+            let now = ctx.now();
+            self.receivers.touch(&self.working.definition().config, now);
+            self.dead_letters.get_or_insert_default().handle_response(ctx, &mut self.working, sequence, body);
+            self.send_dead_letters(ctx, now);
+        }
     }
 
     /// Handles a pull request.

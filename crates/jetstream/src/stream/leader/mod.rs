@@ -7,6 +7,7 @@
 mod batch;
 mod consumer_requests;
 mod counter;
+mod dead_letters;
 mod expiry;
 mod import;
 mod import_parts;

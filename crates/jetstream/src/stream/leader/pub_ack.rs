@@ -24,13 +24,15 @@ pub(super) enum Ack {
     Fast(Box<FastAck>),
 }
 
-/// The ack of a counter or of a whole batch.
+/// The ack of a counter, a whole batch or a dead letter.
 #[derive(Debug, Default)]
 pub(super) struct DetailedAck {
     pub(super) reply: Bytes,
     /// The value of the counter.
     pub(super) value: Option<String>,
     pub(super) duplicate: bool,
+    /// The message is a dead letter, and the stream meets its conditions.
+    pub(super) kept: bool,
     /// The id of the batch and its number of messages.
     pub(super) batch: Option<(Bytes, u64)>,
 }
@@ -90,7 +92,7 @@ impl PubAcks {
         self.chunk.split().freeze()
     }
 
-    /// The ack of a counter or a batch.
+    /// The ack of a counter, a batch or a dead letter.
     pub(super) fn detailed(&mut self, sequence: u64, detailed: &DetailedAck) -> Bytes {
         let mut more = String::new();
         if let Some(value) = &detailed.value {
@@ -99,6 +101,9 @@ impl PubAcks {
         }
         if detailed.duplicate {
             more.push_str(DUPLICATE);
+        }
+        if detailed.kept {
+            more.push_str(",\"kept\":true");
         }
         if let Some((id, count)) = &detailed.batch {
             more.push_str(",\"batch\":");
@@ -178,10 +183,9 @@ mod tests {
             &br#"{"stream":"S","seq":18446744073709551615,"duplicate": true}"#[..]
         );
         let batch = Some((Bytes::from_static(b"i"), 3));
-        let batch = DetailedAck { reply: Bytes::new(), value: None, duplicate: false, batch };
+        let batch = DetailedAck { batch, ..DetailedAck::default() };
         assert_eq!(acks.detailed(7, &batch), &br#"{"stream":"S","seq":7,"batch":"i","count":3}"#[..]);
-        let counter =
-            DetailedAck { reply: Bytes::new(), value: Some("-2".into()), duplicate: false, batch: None };
+        let counter = DetailedAck { value: Some("-2".into()), ..DetailedAck::default() };
         assert_eq!(acks.detailed(7, &counter), &br#"{"stream":"S","seq":7,"val":"-2"}"#[..]);
         let refused = r#"{"error":{"code":400,"err_code":10071,"description":"wrong last sequence: 2"},"stream":"S","seq":0}"#;
         assert_eq!(acks.refused(&ErrorCode::STREAM_WRONG_LAST_SEQUENCE.because(2)), refused.as_bytes());

@@ -11,7 +11,7 @@ use super::message::{Publish, PublishRequest};
 use super::proposer::ack_subject;
 use super::pub_ack::{Ack, DetailedAck};
 use super::validate::{self, Rejection, View};
-use super::{Leader, reach, request_info};
+use super::{Leader, dead_letters, reach, request_info};
 use crate::headers::Known;
 use crate::request::{Request, Token};
 use crate::stream::context::Context;
@@ -81,6 +81,9 @@ impl Leader {
             parsed = Known::parse(&publish.headers);
             &parsed
         };
+        if let Some(job) = known.job_durability {
+            return (!dead_letters::try_store(ctx, &mut self.proposer, &publish, job)).then_some(publish);
+        }
         let transformed = ctx.state.rules.transformed(&publish.subject);
         let request = PublishRequest::new(&publish, transformed.as_ref(), known);
         let view = self.proposer.view(ctx);

@@ -60,8 +60,8 @@ fn a_backup_counts_the_dead_letters_that_its_leader_has_stored() {
     harness.pull("in", "1");
     harness.settle();
     let reply = harness.deliveries().remove(0).reply;
-    for body in ["+TERM", r#"{"stream":"D","seq":1}"#] {
-        harness.ack(&reply, body.as_bytes(), None);
+    for (subject, body) in [(&reply[..], &b"+TERM"[..]), CONFIRMATION] {
+        harness.ack(subject, body, None);
         harness.settle();
     }
     let consumer = &harness.replica.consumer;
@@ -308,6 +308,9 @@ fn an_ack_for_exhausted_and_removed_messages_moves_the_floor_of_replicas() {
     assert_eq!([harness.replica.consumer.ack_floor().stream, replica.consumer.ack_floor().stream], [2, 2]);
 }
 
+/// The subject and body with which a stream confirms the dead letter of the first message.
+const CONFIRMATION: (&[u8], &[u8]) = (b"$JS.ACK.S.c.0.1.1.0.0", br#"{"stream":"D","seq":1,"kept":true}"#);
+
 /// One terminated message whose dead letter is in flight.
 fn given_up() -> (ConsumerConfig, Harness) {
     let config = ConsumerConfig { dead_letter_subject: "dead".into(), ..explicit() };
@@ -322,10 +325,10 @@ fn given_up() -> (ConsumerConfig, Harness) {
 
 #[test]
 fn a_checkpoint_keeps_a_dead_letter_until_its_confirmation_is_applied() {
-    for body in [&b"+ACK"[..], b"{\"stream\":\"D\",\"seq\":1}"] {
+    for (subject, body) in [(&b"$JS.ACK.S.c.1.1.1.0.0"[..], &b"+ACK"[..]), CONFIRMATION] {
         let (config, mut harness) = given_up();
         let open = hex(&harness.replica.state());
-        harness.ack(b"$JS.ACK.S.c.1.1.1.0.0", body, None);
+        harness.ack(subject, body, None);
         harness.turn();
         // The stream keeps the message until the commit, so a consumer restored from a checkpoint must keep
         // it too.

@@ -135,10 +135,10 @@ impl Run {
             b"+WPI",
             b"+TERM no",
             b"+NXT 2",
-            b"{\"stream\":\"D\",\"seq\":1}",
+            b"{\"stream\":\"D\",\"seq\":1,\"kept\":true}",
             b"{\"stream\":\"D\",\"seq\":0,\"error\":{\"code\":503}}",
         ]);
-        self.harness.ack(&subject, body, Some("confirm"));
+        self.harness.ack(&crate::answered_on(&subject, body), body, Some("confirm"));
     }
 
     fn disturb(&mut self) {

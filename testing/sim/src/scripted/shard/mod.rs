@@ -2,6 +2,7 @@
 
 mod backpressure;
 mod damage;
+mod dead_letters;
 mod disks;
 mod divergence;
 mod holes;

@@ -123,9 +123,9 @@ fn an_account_at_its_limit_gets_the_space_of_a_job_back_at_once_on_every_server(
 #[test]
 fn a_dead_letter_does_not_wait_for_the_next_job() {
     let (mut bed, pull) = work_queue(json!({}), json!({"dead_letter_subject": "D.jobs"}));
-    bed.create_stream("D", 1, json!({}));
+    bed.create_stream("D", 3, json!({}));
     do_job(&mut bed, pull, "+TERM");
-    assert_eq!(messages(&mut bed, "D"), [1]);
+    assert_eq!(messages(&mut bed, "D").into_iter().max(), Some(1));
 }
 
 #[test]

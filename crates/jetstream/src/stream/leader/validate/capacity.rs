@@ -217,6 +217,20 @@ fn check_discard_new(view: &View<'_>, subject: &[u8], size: u64, rollup: Rollup)
     Ok(())
 }
 
+/// The limit for which storing this message would remove one, possibly itself.
+pub(super) fn reached_limit(view: &View<'_>, request: &PublishRequest<'_>) -> Option<&'static str> {
+    let (config, store, pending, subject) = (view.config(), &view.state.store, view.pending, request.subject);
+    let size = view.state.rules.stored_size(subject, request.headers, request.payload);
+    let of_subject = store.subject_state(subject).map_or(0, |stored| stored.messages)
+        + pending.subject(subject).map_or(0, |pending| pending.messages);
+    let limits = [
+        ("max_msgs", store.state().messages + pending.messages(), config.max_msgs),
+        ("max_bytes", store.state().bytes + pending.bytes() + size - 1, config.max_bytes),
+        ("max_msgs_per_subject", of_subject, config.max_msgs_per_subject),
+    ];
+    limits.into_iter().find(|(_, count, limit)| reaches(*count, *limit)).map(|(name, ..)| name)
+}
+
 fn store_failed(reason: &str) -> Rejection {
     ErrorCode::STREAM_STORE_FAILED.because(reason).into()
 }

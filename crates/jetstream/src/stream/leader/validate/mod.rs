@@ -4,6 +4,7 @@
 //! run the checks in different orders, each that of nats-server, because a client sees the first error.
 
 mod capacity;
+mod dead_letter;
 mod expectations;
 mod schedule;
 mod view;
@@ -20,6 +21,7 @@ use store::stream::Expiry;
 
 pub(in crate::stream) use capacity::Timers;
 pub(super) use capacity::{check_overhead, check_resources, check_with_spare};
+pub(super) use dead_letter::dead_letter;
 pub(super) use view::{BatchView, Rejection, View};
 
 use super::counter::{self, Counter};
@@ -225,7 +227,7 @@ fn accept(view: &View<'_>, request: &PublishRequest<'_>, options: Options) -> Re
         rollup,
         schedule: is_schedule,
         scheduler: known.scheduler.is_some(),
-        cancels_schedule: false,
+        ..Traits::default()
     };
     let mut accepted = Accepted { timestamp: view.now, traits, id, ..Accepted::default() };
     if let Some(increment) = increment {

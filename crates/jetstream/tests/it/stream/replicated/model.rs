@@ -160,8 +160,16 @@ impl Run {
     fn answer(&mut self) {
         let Some(newest) = self.unanswered.len().checked_sub(1) else { return };
         let subject = self.unanswered.remove(newest.saturating_sub(self.random.below(6) as usize));
-        let body =
-            self.pick(&["+ACK", "+ACK", "-NAK", "-NAK 2s", "+WPI", "+TERM", r#"{"stream":"D","seq":1}"#]);
+        let body = self.pick(&[
+            "+ACK",
+            "+ACK",
+            "-NAK",
+            "-NAK 2s",
+            "+WPI",
+            "+TERM",
+            r#"{"stream":"D","seq":1,"kept":true}"#,
+        ]);
+        let subject = crate::answered_on(&subject, body.as_bytes());
         self.group.leader().ack(&subject, Some(&Bytes::from_static(b"a")), body.as_bytes());
     }
 
