@@ -53,6 +53,7 @@ const FLAG_ROLLUP_ALL: u8 = 4;
 const FLAG_SCHEDULE: u8 = 8;
 const FLAG_SCHEDULER: u8 = 16;
 const FLAG_CANCELS_SCHEDULE: u8 = 32;
+const FLAG_KEEPS_SCHEDULES: u8 = 64;
 
 /// The older messages that a `Nats-Rollup` header removes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -79,6 +80,8 @@ pub struct Traits {
     pub scheduler: bool,
     /// It cancels the schedule of its subject, if there is one. Earlier releases ignore this flag.
     pub cancels_schedule: bool,
+    /// From this schedule on, interest retention removes no active schedule.
+    pub keeps_schedules: bool,
 }
 
 /// A message to be stored.
@@ -295,6 +298,7 @@ impl Command<'_> {
     /// The feature that a leader needs to propose it, unless every release can apply it.
     pub fn feature(&self) -> Option<Feature> {
         match self {
+            Self::Store(store) if store.traits.keeps_schedules => Some(Feature::KeptSchedules),
             Self::Store(_)
             | Self::Skip { .. }
             | Self::Remove { .. }
@@ -510,6 +514,7 @@ impl Traits {
             | flag(self.schedule, FLAG_SCHEDULE)
             | flag(self.scheduler, FLAG_SCHEDULER)
             | flag(self.cancels_schedule, FLAG_CANCELS_SCHEDULE)
+            | flag(self.keeps_schedules, FLAG_KEEPS_SCHEDULES)
     }
 
     fn from_bits(bits: u8) -> Self {
@@ -524,6 +529,7 @@ impl Traits {
             schedule: bits & FLAG_SCHEDULE != 0,
             scheduler: bits & FLAG_SCHEDULER != 0,
             cancels_schedule: bits & FLAG_CANCELS_SCHEDULE != 0,
+            keeps_schedules: bits & FLAG_KEEPS_SCHEDULES != 0,
         }
     }
 }
@@ -681,6 +687,7 @@ mod tests {
                 schedule: false,
                 scheduler: true,
                 cancels_schedule: true,
+                keeps_schedules: false,
             },
             subject: b"a.b",
             headers: b"NATS/1.0\r\nA: b\r\n\r\n",

@@ -6,7 +6,7 @@ use api::jetstream::consumer::{ConsumerInfo, DeliverPolicy};
 use api::jetstream::stream::{Retention, StreamConfig};
 
 use super::consumer::{ConsumerHistory, ConsumerKind, Existence};
-use super::stream::{Batch, StreamHistory, operation_of};
+use super::stream::{Batch, FIRED, StreamHistory, operation_of};
 use crate::cluster::Contents;
 use crate::message::text;
 use crate::rule::{Checked, ensure};
@@ -185,13 +185,16 @@ impl StreamHistory {
                 Existence::Absent => consumer.kind != ConsumerKind::InMemory,
                 _ => has_acked(consumer) || (consumer.is_stable() && !consumer.matches(&message.subject)),
             };
+            let published = self.stored.get(sequence).and_then(|operation| self.published.get(operation));
+            let is_schedule =
+                published.is_some_and(|own| own.is_schedule) && !message.subject.ends_with(FIRED);
             let is_unneeded = match self.config.retention {
                 Retention::Limits => false,
                 Retention::WorkQueue => {
                     self.consumers.values().any(has_acked)
                         && !self.consumers.values().any(|own| own.may_overlap)
                 }
-                Retention::Interest => self.consumers.values().all(is_done),
+                Retention::Interest => !is_schedule && self.consumers.values().all(is_done),
             };
             ensure!(!is_unneeded, Lingers, "{name}: no consumer needs {sequence}");
         }

@@ -14,7 +14,7 @@ use store::stream::Expiry;
 
 use super::consumer_requests::admit_consumer;
 use super::import_parts::ImportParts;
-use super::proposer::{Proposer, cancels_schedule};
+use super::proposer::{Proposer, set_schedule_traits};
 use super::validate::{self, HEADER_BYTES_MAX, Timers, View};
 use super::watchers::check_listing;
 use crate::Feature;
@@ -47,7 +47,7 @@ pub(super) fn handle(
         Some(Import::Part { .. }) => return Err(refused("a part must not contain parts")),
         Some(Import::Append { after, messages }) => {
             for mut command in validate_messages(&proposer.view(ctx), after, &messages, payload_max)? {
-                command.traits.cancels_schedule = cancels_schedule(ctx, &command);
+                set_schedule_traits(ctx, &mut command);
                 proposer.propose_copy(ctx, &command, Bytes::copy_from_slice(command.subject));
             }
             Import::Adjust(Adjust::default())

@@ -211,7 +211,7 @@ impl Proposer {
     ) -> u64 {
         let sequence = self.pending.last_sequence() + 1;
         let mut store = accepted.command(sequence, &message);
-        store.traits.cancels_schedule = cancels_schedule(ctx, &store);
+        set_schedule_traits(ctx, &mut store);
         self.last_id.clear();
         if accepted.traits.id {
             self.last_id.extend(header::find(store.headers, headers::MESSAGE_ID).unwrap_or_default());
@@ -380,9 +380,17 @@ pub(super) fn acks_early(state: &ReplicatedState) -> bool {
     state.config().persist_mode == PersistMode::Async && !state.facts.replicated
 }
 
+/// Sets the traits that concern schedules and depend on the cluster version.
+#[inline]
+pub(super) fn set_schedule_traits(ctx: &Context<'_>, store: &mut Store<'_>) {
+    store.traits.cancels_schedule = cancels_schedule(ctx, store);
+    store.traits.keeps_schedules =
+        store.traits.schedule && ctx.env.outside.cluster_version().allows(Feature::KeptSchedules);
+}
+
 /// Whether the message must cancel a schedule on its subject. Only other schedules and their products do not.
 #[inline]
-pub(super) fn cancels_schedule(ctx: &Context<'_>, store: &Store<'_>) -> bool {
+fn cancels_schedule(ctx: &Context<'_>, store: &Store<'_>) -> bool {
     ctx.state.config().allow_msg_schedules
         && !store.traits.schedule
         && header::find(store.headers, headers::SCHEDULER).is_none()

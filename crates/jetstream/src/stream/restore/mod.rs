@@ -429,6 +429,9 @@ impl Restore {
                 && listed.is_none_or(|listed| listed.contains_key(&sequence))
             {
                 stream.state.schedules.insert(subject, sequence, headers, timestamp);
+                if outside.cluster_version().allows(Feature::KeptSchedules) {
+                    stream.state.keep_schedules();
+                }
                 if let Some(listed) = listed {
                     stream.state.schedules.reschedule(subject, Timestamp(listed[&sequence]));
                 }

@@ -165,7 +165,11 @@ impl ReplicatedState {
 
     fn store_message(&mut self, env: &mut Env<'_>, message: &Store<'_>) -> Result<Outcome, StoreError> {
         let Store { sequence, timestamp, traits, subject, headers, .. } = *message;
+        if traits.keeps_schedules {
+            self.keep_schedules();
+        }
         let is_wanted = self.config().retention != Retention::Interest
+            || traits.keeps_schedules
             || self.rules.is_staged
             || self.consumers.needs(sequence, subject);
         let is_kept = is_wanted && self.discarded.is_none();
@@ -203,7 +207,7 @@ impl ReplicatedState {
         if traits.schedule && is_kept {
             self.schedules.insert(subject, sequence, headers, timestamp);
         } else if traits.cancels_schedule {
-            self.schedules.cancel(subject);
+            self.cancel_schedule(env, subject)?;
         }
         match traits.scheduler.then(|| Advance::parse(headers)).flatten() {
             Some(Advance::To(schedule, due)) => self.schedules.reschedule(schedule, due),

@@ -89,6 +89,7 @@ struct Metadata {
     first_sequence: FirstSequence,
     is_before_first_entry: bool,
     config_version: u64,
+    keeps_schedules: bool,
 }
 
 impl Metadata {
@@ -98,6 +99,8 @@ impl Metadata {
         item.put_u8(u8::from(self.first_sequence == FirstSequence::Explicit));
         item.put_u8(u8::from(self.is_before_first_entry));
         item.put_u64_le(self.config_version);
+        // Without the field, the digest is that of earlier releases.
+        item.extend(self.keeps_schedules.then_some(1));
         item.into()
     }
 
@@ -112,6 +115,7 @@ impl Metadata {
             },
             is_before_first_entry: item.try_get_u8().is_ok_and(|flag| flag > 0),
             config_version: item.try_get_u64_le().unwrap_or(0),
+            keeps_schedules: item.try_get_u8().is_ok_and(|flag| flag > 0),
         })
     }
 }
@@ -153,6 +157,7 @@ impl ReplicatedState {
             self.first_sequence = metadata.first_sequence;
             self.history = if metadata.is_before_first_entry { History::Seeded } else { History::Active };
             self.config_version = metadata.config_version;
+            self.keeps_schedules = metadata.keeps_schedules;
         }
         for (name, item) in with_prefix(items, CONSUMER_PREFIX) {
             let (id, consumer) = decode_consumer(item).map_err(|reason| unreadable(name, reason))?;
@@ -315,6 +320,7 @@ impl ReplicatedState {
             first_sequence: self.first_sequence,
             is_before_first_entry: self.history.is_before_first_entry(),
             config_version: self.config_version,
+            keeps_schedules: self.keeps_schedules,
         };
         metadata.encode()
     }

@@ -74,6 +74,8 @@ pub(super) struct ReplicatedState {
     pub(super) store: Box<dyn StreamStore>,
     pub(super) consumers: Consumers,
     pub(super) schedules: Schedules,
+    /// Interest retention removes no active schedule. Earlier releases did, so only a command or a restore sets this.
+    pub(super) keeps_schedules: bool,
     pub(super) dedupe: Dedupe,
     pub(super) dead_letters: DeadLetters,
     /// The newest stored message of each source.
@@ -111,6 +113,7 @@ impl ReplicatedState {
             store,
             consumers: Consumers::default(),
             schedules: Schedules::default(),
+            keeps_schedules: false,
             dead_letters: DeadLetters::default(),
             positions: Positions::default(),
             lineages: Lineages::default(),

@@ -11,7 +11,7 @@ use store::stream::{Error as StoreError, Filter};
 use super::dead_letters::Removable;
 use super::removal_batch::RemovalBatch;
 use super::steps::Progress;
-use super::{Env, ReplicatedState};
+use super::{Env, ReplicatedState, Unsaved};
 use crate::consumer::{Applied, RemoveReason};
 
 /// The ack that removes a message from a work queue, where mirrors and sources share it with a worker.
@@ -133,7 +133,36 @@ impl ReplicatedState {
 
     /// Whether an interest stream or work queue must keep this message. The dead letters of the consumer `except` do not count.
     pub(crate) fn is_needed(&self, sequence: u64, subject: &[u8], except: Option<u64>) -> bool {
-        self.dead_letters.is_held(sequence, except) || self.consumers.needs(sequence, subject)
+        self.dead_letters.is_held(sequence, except)
+            || self.consumers.needs(sequence, subject)
+            || self.kept_schedule(subject) == Some(sequence)
+    }
+
+    /// From now on, an interest stream keeps each schedule until it ends.
+    pub(crate) fn keep_schedules(&mut self) {
+        if !std::mem::replace(&mut self.keeps_schedules, true) {
+            self.checkpoints.mark(Unsaved::Metadata);
+        }
+    }
+
+    /// The sequence of the schedule that an interest stream keeps on this subject.
+    fn kept_schedule(&self, subject: &[u8]) -> Option<u64> {
+        let is_kept = self.keeps_schedules && self.config().retention == Retention::Interest;
+        is_kept.then(|| self.schedules.get(subject)).flatten().map(|firing| firing.sequence)
+    }
+
+    /// Ends the schedule of a subject. Its message stays, unless it was kept only for the schedule.
+    pub(super) fn cancel_schedule(&mut self, env: &mut Env<'_>, subject: &[u8]) -> Result<(), StoreError> {
+        let kept = self.kept_schedule(subject).filter(|_| !self.rules.is_staged);
+        self.schedules.cancel(subject);
+        let Some(sequence) = kept else { return Ok(()) };
+        let subject = Box::<[u8]>::from(subject);
+        self.then(env, move |state, env| {
+            if !state.is_needed(sequence, &subject, None) {
+                state.remove(env, sequence, RemoveReason::Acked)?;
+            }
+            Ok(())
+        })
     }
 
     /// Removes the messages that this consumer was the last to need, then updates its dead letters.
