@@ -117,7 +117,7 @@ pub(crate) fn reason(mode: Mode, step: &Step, view: &View, earlier: &[Step]) -> 
         .or_else(|| situation.lost_state(mode))
         .or_else(|| situation.lost_memory(mode))
         .or_else(|| situation.dead_letters(mode))
-        .or_else(|| situation.options(mode))
+        .or_else(|| situation.schedules(mode))
         .or_else(|| {
             situation
                 .stream_difference()
@@ -179,22 +179,6 @@ impl Situation<'_> {
 
     fn disturbances(&self) -> usize {
         self.earlier.iter().filter(|step| step.action == Action::Disturb).count()
-    }
-
-    /// Whether a consumer with a dead-letter subject has had a predecessor, or has lost its state.
-    fn has_recreated_consumer(&self, mode: Mode) -> bool {
-        let has_restarted = mode.loses_memory() && self.disturbances() > 0;
-        self.view.0.iter().any(|(id, stream)| {
-            consumers(stream).filter(|info| info["config"]["dead_letter_subject"].is_string()).any(|info| {
-                let deletes = |step: &Step| match step.action {
-                    Action::DeleteConsumer => step.stream == *id && info["name"] == step.target,
-                    action => action == Action::DeleteStream && step.stream == *id,
-                };
-                let is_in_memory =
-                    stream["config"]["storage"] == "memory" || info["config"]["mem_storage"] == true;
-                self.earlier.iter().any(deletes) || has_restarted && is_in_memory
-            })
-        })
     }
 
     fn rolls_up(&self) -> bool {
@@ -280,10 +264,8 @@ impl Situation<'_> {
         let may_wait =
             self.consumer["paused"] == true || self.consumer["config"]["priority_groups"].is_array();
         Some(match self.step.action {
-            Action::UpdateStream
-                if is_source_edit && (mode.uses_nats_server() || mode.uses_last_release()) =>
-            {
-                "differs: nats-server and the last release copy an edited source's messages again"
+            Action::UpdateStream if is_source_edit && mode.uses_nats_server() => {
+                "differs: nats-server copies an edited source's messages again"
             }
             Action::UpdateStream
                 if is_source_edit
@@ -357,45 +339,22 @@ impl Situation<'_> {
             {
                 "race: two sources catch up"
             }
-            Action::CreateConsumer
-                if mode.uses_last_release()
-                    && self.disturbances() > 0
-                    && self.consumer.is_object()
-                    && (is_in_memory || self.consumer["config"]["mem_storage"] == true) =>
-            {
-                "differs: the last release lets no request replace a durable that has returned empty"
-            }
             _ => return None,
         })
     }
 
-    fn options(&self, mode: Mode) -> Reason {
-        let (step, config) = (self.step, &self.consumer["config"]);
-        let omits_metadata = |present: &Value| {
-            let keys = present["metadata"].as_object().into_iter().flat_map(|own| own.keys());
-            keys.filter(|key| key.starts_with("myelin.dev/")).any(|key| step.field("metadata")[key].is_null())
+    fn schedules(&self, mode: Mode) -> Reason {
+        let step = self.step;
+        let has_scheduled = |own: &Step| own.stream == step.stream && own.has("Nats-Schedule");
+        let is_affected = match step.action {
+            Action::Publish => has_scheduled(step) && self.config["retention"] == "interest",
+            Action::UpdateStream => {
+                step.field("retention") == "interest" && self.earlier.iter().any(has_scheduled)
+            }
+            _ => false,
         };
-        Some(match step.action {
-            _ if !mode.uses_last_release() => return None,
-            Action::CreateConsumer
-                if MYELIN_OPTIONS.iter().any(|name| !config[*name].is_null() && !step.has(name))
-                    || omits_metadata(config) =>
-            {
-                "differs: the last release does not keep the options that a request omits"
-            }
-            Action::UpdateConsumer if step.has("metadata") && omits_metadata(config) => {
-                "differs: the last release does not keep the options that a request omits"
-            }
-            Action::UpdateStream if step.has("metadata") && omits_metadata(self.config) => {
-                "differs: the last release does not keep the options that a request omits"
-            }
-            Action::UpdateConsumer
-                if is_ordered(config) && (step.has("filter_subject") || step.has("filter_subjects")) =>
-            {
-                "differs: the last release delivers held-back messages that a new filter excludes"
-            }
-            _ => return None,
-        })
+        (is_affected && (mode.uses_nats_server() || mode.uses_last_release()))
+            .then_some("differs: nats-server and the last release drop the schedules of an interest stream")
     }
 
     fn dead_letters(&self, mode: Mode) -> Reason {
@@ -419,16 +378,6 @@ impl Situation<'_> {
             }
             _ if is_replay && mode == Mode::Restore && self.disturbances() < 2 => {
                 "a restore delivers replayed jobs again"
-            }
-            _ if is_replay && mode.uses_last_release() && self.has_recreated_consumer(mode) => {
-                "differs: the last release keeps the letters of a consumer that was recreated or has returned empty"
-            }
-            DeleteConsumer | UpdateConsumer
-                if mode.uses_last_release()
-                    && count(&self.consumer["dead_letters"]["replaying"]) > 0
-                    && (step.action == DeleteConsumer || step.field("dead_letter_subject") == "") =>
-            {
-                "differs: the last release does not wait until replayed jobs are dead letters again"
             }
             _ => return None,
         })

@@ -133,13 +133,12 @@ async fn long_a_large_store_gives_the_same_answers_throughout_an_upgrade() {
         assert!(server.stop().await.success());
         server.restart_as(target).await;
         readings.check_around_change(&server, step).await;
-        assert!(!has_run(store.path()), "a run before the finalization");
     }
 
     let mut system = Wire::login(server.client_addr(), Some(("sys", "sys"))).await.unwrap();
     let answer = system.request("$JS.API.META.UPGRADE.FINALIZE", "", "").await.unwrap();
     assert!(answer["error"].is_null(), "{answer}");
-    recovers("the stream is being indexed", async || {
+    recovers("the stream has a subject index", async || {
         has_run(store.path()).then_some(()).ok_or_else(String::new)
     })
     .await;

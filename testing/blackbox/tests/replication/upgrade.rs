@@ -1,6 +1,6 @@
 //! A cluster of the last release is upgraded, rolled back, upgraded again and finalized, under load.
 //!
-//! `MYELIN_PREVIOUS` names the release's program, which `testing/tools/previous.sh` builds.
+//! `MYELIN_LAST` names its program and `MYELIN_PREVIOUS` that of the release before it, which `testing/tools/previous.sh` builds.
 //!
 //! Nothing may be lost, and no key-value bucket may refuse writes for more than 5 seconds.
 
@@ -43,6 +43,13 @@ async fn long_memory_streams_stay_whole_and_available() {
 async fn long_an_upgrade_from_the_last_release_loses_nothing() {
     let Some(last) = Target::last_release() else { return };
     upgrade_in_turn(JetStreamCluster::start(&last, 3).await, &last, "file").await;
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn long_an_upgrade_from_the_last_release_loses_nothing_in_memory() {
+    let Some(last) = Target::last_release() else { return };
+    upgrade_in_turn(JetStreamCluster::start(&last, 3).await, &last, "memory").await;
 }
 
 #[tokio::test]
