@@ -149,7 +149,9 @@ impl<S: Clone + PartialEq> Responses<S> {
         let token = table.token(subject)?;
         let waiting = table.waiting.get_mut(&token)?;
         let is_late = now.saturating_duration_since(waiting.last) > waiting.threshold;
-        let is_over = is_late || last || waiting.response == Response::Single;
+        // Only a dead letter has such a reply. A subscriber may answer it before its stream does.
+        let is_dead_letter = waiting.answer.reply.starts_with(b"$JS.ACK.");
+        let is_over = is_late || (last || waiting.response == Response::Single) && !is_dead_letter;
         waiting.last = now;
         let answer = waiting.answer.clone();
         if is_over {
