@@ -81,6 +81,9 @@ pub enum Error {
          point or move that point's directory elsewhere: {0}"
     )]
     PossibleLoss(Box<Self>),
+    /// The directory is not known to be this cluster's alone. The text has the cause.
+    #[error("{0}")]
+    Unclaimed(String),
     /// The bucket lacks the requested cluster, backup, time or stream. The text includes the alternatives.
     #[error("{0}")]
     NotFound(String),
@@ -120,6 +123,7 @@ impl Error {
             | Self::Version { object, .. } => Some(object),
             Self::Request { .. }
             | Self::PossibleLoss(_)
+            | Self::Unclaimed(_)
             | Self::NotFound(_)
             | Self::Store(_)
             | Self::Stream(_) => None,

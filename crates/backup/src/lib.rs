@@ -17,12 +17,13 @@
 //! - A point is S2 frames of JSON, a newline, and the live sequences as varint pairs of gap and length.
 //!   A base has the same form. A point that names one lists the segments, sequences and schedules that only one of the two
 //!   has, and the consumers that are new, changed or deleted.
-//! - A list is S2 frames of JSON.
+//! - A list is S2 frames of JSON, and a claim is empty.
 
 mod archive;
 mod base;
 mod bucket;
 mod capture;
+mod claim;
 mod cluster;
 mod copy;
 mod earlier;
@@ -46,6 +47,7 @@ mod sequences;
 pub use archive::Archive;
 pub use bucket::{Bucket, BucketError, Page, Pending};
 pub use capture::{Capture, Previous};
+pub use claim::Claim;
 pub use cluster::{Cluster, clusters};
 pub use envelope::Keys;
 pub use error::Error;

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::abandoned::{Abandoned, AbandonedConsumer};
 use super::assignment::{Assignment, ReplicaId};
+use super::backup_claim::BackupClaim;
 use super::durables::{Durables, DurablesChange};
 use super::lineage::Lineage;
 use super::servers::{Amnesia, Profile, Ranking, Servers};
@@ -130,6 +131,8 @@ pub(crate) enum Command {
     },
     /// Changes the meta voters.
     RankServers(Ranking),
+    /// Replaces the claim to the backup directory.
+    ClaimBackup(BackupClaim),
     /// Activates a cluster version for good.
     Finalize(ClusterVersion),
     /// Gives a server a new id in the meta group.
@@ -159,6 +162,8 @@ pub(super) struct Snapshot {
     pub(super) servers: Servers,
     #[serde(default, skip_serializing_if = "Abandoned::is_empty")]
     pub(super) abandoned: Abandoned,
+    #[serde(default, skip_serializing_if = "BackupClaim::is_unused")]
+    pub(super) backup: BackupClaim,
     #[serde(default)]
     pub(super) raft: Option<RaftState>,
     pub(super) streams: Vec<Arc<Asset>>,
@@ -217,6 +222,7 @@ impl Command {
             Self::PromoteServer { .. } => Some(Feature::SuperClusters),
             Self::MarkEvacuated { .. } => Some(Feature::Rebalancing),
             Self::RankServers(_) => Some(Feature::VoterRanking),
+            Self::ClaimBackup(_) => Some(Feature::BackupClaims),
         }
     }
 

@@ -5,6 +5,7 @@
 mod abandoned;
 mod account;
 mod assignment;
+mod backup_claim;
 mod durables;
 mod format;
 mod lineage;
@@ -28,6 +29,7 @@ pub(crate) use abandoned::AbandonedConsumer;
 use account::Account;
 pub(crate) use assignment::RESCUE_GAP;
 pub(crate) use assignment::{Assignment, FIRST_NODE, Origin, ReplicaId, Rescue};
+pub(crate) use backup_claim::{BackupClaim, BackupMove};
 pub(crate) use durables::{Durables, DurablesChange};
 use format::Snapshot;
 pub(crate) use format::{Asset, Command, DecodeError, RaftState, standalone};
@@ -63,6 +65,7 @@ pub(crate) struct Catalogue {
     loads: BTreeMap<NodeId, Load>,
     pub(crate) servers: Servers,
     pub(crate) abandoned: Abandoned,
+    pub(crate) backup: BackupClaim,
     next_group: GroupId,
     /// Groups with data on disk whose creation a standalone catalogue has lost.
     lost: BTreeSet<GroupId>,
@@ -193,6 +196,10 @@ impl Catalogue {
             }
             Command::ForgetConsumers { account, consumers } => {
                 self.abandoned.remove(&account, consumers);
+                None
+            }
+            Command::ClaimBackup(next) => {
+                self.backup.replace(next);
                 None
             }
             Command::RecordDurables(change) => self.record_durables(change),
@@ -336,13 +343,16 @@ impl Catalogue {
         self.servers.version / RESCUE_GAP
     }
 
-    /// Skips the group numbers, nodes and meta replica ids that lost entries may have used.
+    /// Skips the group numbers, nodes, meta replica ids and backup claims that lost entries may have used.
     fn skip_numbers(&mut self, gap: u32) {
         let next_group = self.next_group();
         self.next_group = GroupId(next_group.0 + u64::from(gap));
         self.skipped.push(next_group..self.next_group);
         self.servers.version += gap;
         self.servers.last_node.0 += gap;
+        if self.cluster_version().allows(Feature::BackupClaims) {
+            self.backup.claim.serial += u64::from(gap);
+        }
     }
 
     /// Makes this copy the start of a new meta group, after the old one has lost its majority. `streams` applies
@@ -416,6 +426,7 @@ impl Catalogue {
             skipped: self.skipped.clone(),
             servers: self.servers.clone(),
             abandoned: self.abandoned.clone(),
+            backup: self.backup,
             raft,
             streams: self.all().cloned().collect(),
         };
@@ -423,10 +434,10 @@ impl Catalogue {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<(Self, Option<RaftState>), DecodeError> {
-        let Snapshot { applied, next_group, lost, skipped, servers, abandoned, raft, streams } =
+        let Snapshot { applied, next_group, lost, skipped, servers, abandoned, backup, raft, streams } =
             format::decode(bytes)?;
         let mut catalogue =
-            Self { applied, next_group, lost, skipped, servers, abandoned, ..Self::default() };
+            Self { applied, next_group, lost, skipped, servers, abandoned, backup, ..Self::default() };
         for asset in streams {
             catalogue.put(asset);
         }

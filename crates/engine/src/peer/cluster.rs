@@ -158,6 +158,7 @@ pub struct ClusterView {
     pub replaced: Vec<Arc<str>>,
     /// The group numbers of streams that rescues and forks may have dropped from the catalogue.
     pub(crate) skipped_groups: Vec<Range<GroupId>>,
+    pub(crate) backup: crate::catalogue::BackupClaim,
     /// Number of servers that are not removed.
     pub size: usize,
     /// The cluster version, and what its finalization waits for.

@@ -333,6 +333,7 @@ pub(crate) enum Change {
     RescueServer(api::jetstream::request::ServerRescue),
     StepDown(Option<Placement>),
     FinalizeUpgrade,
+    ClaimBackup(crate::catalogue::BackupClaim),
 }
 
 pub(crate) enum MetaInput {

@@ -1,5 +1,6 @@
 //! Continuous backup, and restores from the bucket.
 
+mod clones;
 mod losses;
 
 use std::collections::BTreeMap;
@@ -125,7 +126,7 @@ fn publishes_do_not_notice_an_outage_and_the_backup_catches_up() {
     assert!(backups.store.lock().requests() - requests <= 5 * 300 * SECOND / INTERVAL);
     let down = info(&mut bed);
     assert_eq!(down["streams_behind"], 1);
-    assert!(down["errors"].to_string().contains("stream APP/S: cannot write sim://bucket/"), "{down}");
+    assert!(down["errors"].to_string().contains("stream APP/S: cannot list sim://bucket/"), "{down}");
 
     set_conditions(&backups, MILLISECOND, 0);
     bed.run_for(60 * SECOND);
@@ -197,7 +198,8 @@ fn a_deleted_stream_expires_unless_a_backup_holds_it_and_foreign_objects_stay() 
     bed.run_for(3 * RETENTION);
     let mut left = objects(&backups);
     assert!(foreign.iter().all(|(key, body)| left.remove(key).as_ref() == Some(body)));
-    assert!(left.len() == 1 && left.keys().all(|key| key.contains("/lists/")), "{:?}", left.keys());
+    let kinds = Vec::from_iter(left.keys().filter_map(|key| key.split('/').nth(1)));
+    assert_eq!(kinds, ["claims", "lists"], "{:?}", left.keys());
 }
 
 #[test]
@@ -312,6 +314,7 @@ fn sequences_that_are_used_again_after_a_rollback_are_uploaded_again() {
 
     bed.kill(0);
     bed.cluster.servers[0].disk = copy;
+    clones::delete_claims(&backups);
     set_conditions(&backups, MILLISECOND, 100);
     bed.start(0);
     for body in ["new 2", "new 3", "new 4"] {

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use api::jetstream::staging;
 use api::jetstream::stream::Storage;
-use backup::{Cluster, ClusterId, Hold, Policy, Repository, StreamId};
+use backup::{Claim, Cluster, ClusterId, Hold, Policy, Repository, StreamId};
 use budget::{Backoff, Semaphore};
+use futures::future::{self, LocalBoxFuture};
 use multiraft::NodeId;
 
 use super::timers::Timers;
@@ -23,6 +24,7 @@ use crate::runtime::frames;
 use crate::runtime::shared::Shared;
 
 pub(super) type SharedOutgoing = Rc<RefCell<Box<Outgoing>>>;
+pub(super) type ClaimListing = future::Shared<LocalBoxFuture<'static, Result<Rc<[Claim]>, String>>>;
 
 /// The first delay after a failure, which is the shortest backup interval. The delay doubles at most six times, and
 /// never exceeds the configured interval.
@@ -36,6 +38,12 @@ pub(super) struct Context {
     pub(super) cluster: Cluster,
     pub(super) budget: Arc<Semaphore>,
     pub(super) timers: Timers,
+    /// The cluster's id, which names its directory until it has moved.
+    pub(super) own_id: u64,
+    /// The latest listing of the claims, which all streams share, and its monotonic start.
+    pub(super) claim_listing: RefCell<Option<(Duration, ClaimListing)>>,
+    /// The directory was this cluster's alone at some time since this work began.
+    pub(super) was_uncontested: Cell<bool>,
     /// The named backups, with the monotonic time of their listing.
     holds: RefCell<Option<(Duration, Vec<Hold>)>>,
     losses: Cell<u64>,
@@ -47,8 +55,9 @@ impl Context {
         status: Arc<BackupStatus>,
         outgoing: SharedOutgoing,
         settings: Arc<BackupSettings>,
-        id: ClusterId,
+        own_id: u64,
     ) -> Self {
+        let id = directory_id(&shared, own_id);
         let (bucket, keys) = (Arc::clone(&settings.bucket), Arc::clone(&settings.keys));
         let repository = Repository::new(bucket, keys, Arc::clone(&status.stats));
         let memory = (shared.settings.load().working_memory / 4).min(8 * settings.segment_bytes);
@@ -56,6 +65,9 @@ impl Context {
             cluster: Cluster { repository, id },
             budget: Semaphore::new(memory as usize),
             timers: Timers::default(),
+            own_id,
+            claim_listing: RefCell::default(),
+            was_uncontested: Cell::new(false),
             holds: RefCell::default(),
             losses: Cell::new(0),
             shared,
@@ -187,6 +199,11 @@ impl Context {
             &[],
         );
     }
+}
+
+/// The directory of the cluster or standalone server with this id.
+pub(super) fn directory_id(shared: &Shared, own_id: u64) -> ClusterId {
+    ClusterId(shared.cluster.load().backup.moved.map_or(own_id, |moved| moved.to))
 }
 
 pub(super) fn stream_id(asset: &Asset) -> StreamId {

@@ -17,6 +17,7 @@ use futures::lock::Mutex;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 
+use super::claims::Claimant;
 use super::context::{Context, SharedOutgoing};
 use super::create::Creation;
 use super::lists::Lists;
@@ -35,6 +36,7 @@ const ANSWER_POLL: Duration = Duration::from_millis(50);
 
 pub(super) struct Coordinator {
     cx: Rc<Context>,
+    claimant: Rc<Claimant>,
     lists: Rc<Lists>,
     surveys: Rc<Surveys>,
     creations: Jobs<RefCell<Created>>,
@@ -94,14 +96,18 @@ impl Coordinator {
         let own = Rc::clone(&lists);
         let upkeep =
             async move { futures::future::join(own.keep_current(), own.keep_swept()).map(drop).await };
+        let claimant = Rc::new(Claimant::default());
+        let (own, context) = (Rc::clone(&claimant), Rc::clone(cx));
+        let claims = async move { own.run(&context).await };
         Self {
             cx: Rc::clone(cx),
+            claimant,
             surveys: Rc::new(Surveys::new(Rc::clone(cx), Rc::clone(&lists))),
             lists,
             creations: Jobs::default(),
             restores: Jobs::default(),
             large_restore: Rc::default(),
-            tasks: [upkeep.boxed_local()].into_iter().collect(),
+            tasks: [upkeep.boxed_local(), claims.boxed_local()].into_iter().collect(),
         }
     }
 
@@ -113,12 +119,16 @@ impl Coordinator {
     }
 
     pub(super) fn problem(&self) -> Option<String> {
-        self.lists.problem()
+        self.lists.problem().or_else(|| self.claimant.problem())
+    }
+
+    pub(super) fn renew_claim(&self) {
+        self.claimant.request_renewal();
     }
 
     /// Starts an update of the stream list if that is older than `time`. Returns whether an update is pending.
     pub(super) fn list_until(&self, time: i64) -> bool {
-        let is_behind = self.lists.current_at().map_or(0, |at| at.0) < time && self.problem().is_none();
+        let is_behind = self.lists.current_at().map_or(0, |at| at.0) < time && self.lists.problem().is_none();
         if is_behind {
             let lists = Rc::clone(&self.lists);
             self.tasks.push(async move { lists.update_now().await }.boxed_local());
@@ -133,6 +143,7 @@ impl Coordinator {
     pub(super) fn handle(&self, request: BackupRequest) {
         match request {
             BackupRequest::Info(respond) => {
+                self.claimant.request_check();
                 let surveys = Rc::clone(&self.surveys);
                 self.answer(respond, Ok(async move { surveys.info().await }));
             }

@@ -9,6 +9,7 @@ use futures::lock::Mutex;
 use multiraft::GroupId;
 use store::Timestamp;
 
+use super::claims;
 use super::context::{Context, stream_id};
 use super::engine_calls::change;
 use crate::runtime::input::Change;
@@ -158,6 +159,7 @@ impl Lists {
         time: Timestamp,
         streams: Vec<StreamId>,
     ) -> Result<(), Error> {
+        claims::before_change(&self.cx).await?;
         // A failed request may still take effect.
         (newest.serial, newest.streams) = (newest.serial + 1, None);
         newest
@@ -190,7 +192,10 @@ impl Lists {
             self.sweep_at.set(None);
             let current =
                 self.current_streams().iter().map(|own| StreamDir::new(cx.cluster.id, own)).collect();
-            let result = backup::sweep(&cx.cluster, &current, now, cx.settings.retention).await;
+            let result = match claims::before_change(cx).await {
+                Ok(()) => backup::sweep(&cx.cluster, &current, now, cx.settings.retention).await,
+                Err(error) => Err(error),
+            };
             self.set_problem(1, result.as_ref().err());
             result.unwrap_or(Some(now)).into_iter().for_each(|time| self.sweep_by(time));
         }

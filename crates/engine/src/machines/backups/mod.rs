@@ -15,6 +15,7 @@
 //! eighth of the retention if that is shorter, and after a failed request. A named backup, or a loss that any
 //! server finds, checks every stream. A leader change costs a listing and two GETs.
 
+mod claims;
 mod context;
 mod coordinator;
 mod create;
@@ -39,7 +40,6 @@ use std::time::Duration;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use backup::ClusterId;
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 
@@ -50,7 +50,7 @@ use crate::base::settings::BackupSettings;
 use crate::peer::frame::{BackupFrame, BackupReport};
 use crate::runtime::input::BackupInput;
 use crate::runtime::shared::Shared;
-use context::{Context, SharedOutgoing};
+use context::{Context, SharedOutgoing, directory_id};
 use coordinator::Coordinator;
 use lists::Lists;
 pub use survey::LAST_BACKUP_MAX;
@@ -124,7 +124,8 @@ impl Backups {
         let view = self.shared.cluster.load_full();
         let is_current = |service: &Service| {
             Arc::ptr_eq(&service.cx.settings, &settings)
-                && (!self.shared.config.clustered || service.cx.cluster.id.0 == view.id)
+                && (!self.shared.config.clustered || service.cx.own_id == view.id)
+                && service.cx.cluster.id == directory_id(&self.shared, service.cx.own_id)
         };
         if !self.service.as_ref().is_some_and(is_current) {
             self.service = None;
@@ -132,17 +133,17 @@ impl Backups {
                 if self.shared.config.clustered { Ok(view.id) } else { standalone_id::load(&self.shared) };
             match id {
                 Ok(0) => {}
-                Ok(id) => self.start(settings, ClusterId(id)),
+                Ok(id) => self.start(settings, id),
                 Err(problem) => self.report(&settings, problem),
             }
         }
         self.service.is_some()
     }
 
-    fn start(&mut self, settings: Arc<BackupSettings>, id: ClusterId) {
+    fn start(&mut self, settings: Arc<BackupSettings>, id: u64) {
         let (shared, status) = (Arc::clone(&self.shared), Arc::clone(&self.status));
         let cx = Rc::new(Context::new(shared, status, Rc::clone(&self.outgoing), settings, id));
-        tracing::info!("JetStream backs up to {}", cx.cluster.repository.url(&id.to_string()));
+        tracing::info!("JetStream backs up to {}", cx.cluster.repository.url(&cx.cluster.id.to_string()));
         self.service = Some(Service {
             uploader: Uploader::new(Rc::clone(&cx)),
             coordinator: None,
@@ -209,6 +210,7 @@ impl Service {
                 );
             }
             BackupFrame::Loss => self.cx.count_loss(),
+            BackupFrame::RenewClaim => self.coordinator.iter().for_each(Coordinator::renew_claim),
             BackupFrame::Report(report) => {
                 if let Some((surveys, _)) = &self.last_backup {
                     surveys.receive(report.clone());

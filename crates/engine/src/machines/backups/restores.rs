@@ -10,6 +10,7 @@ use futures::lock::Mutex;
 use futures::{StreamExt as _, stream};
 use store::Timestamp;
 
+use super::claims;
 use super::context::Context;
 use super::mirrors::find_mirrored;
 use super::restore::{Obstacle, StreamRestore, Target};
@@ -88,7 +89,7 @@ impl RestoreJob {
                 Err(error) => {
                     let mut status = self.status.borrow_mut();
                     status.state = State::Failed;
-                    return status.message = error.to_string();
+                    return status.message = claims::with_earlier_directory(cx, error).to_string();
                 }
             },
         };
@@ -196,6 +197,9 @@ impl RestoreJob {
             return Ok(Vec::new());
         };
         let cluster = Cluster { repository: repository.clone(), id };
+        if !request.bootstrap && request.source_cluster_id.is_empty() {
+            claims::check_source(cx, &cluster, request.time.is_none() && request.backup.is_empty()).await?;
+        }
         let time = match request.time {
             Some(time) => jetstream::timestamp(time),
             None if request.backup.is_empty() => Selection::LATEST,

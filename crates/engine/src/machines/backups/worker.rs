@@ -12,6 +12,7 @@ use jetstream::stream::transfer;
 use store::Timestamp;
 use store::stream::Error as StoreError;
 
+use super::claims;
 use super::context::{Context, stream_id};
 use super::engine_calls::{on_leader, stream_barrier};
 use crate::directory::StreamEntry;
@@ -120,6 +121,8 @@ impl Worker {
         if !must_check && is_recent && applied().await == self.saved_index {
             return Ok(());
         }
+        // A bucket that has failed may come back empty.
+        claims::before_change(cx).await.inspect_err(|_| self.check_at = Duration::ZERO)?;
         let capture = capture(cx, &self.entry, self.tenure, history.begin_capture()).await?;
         let (index, time) = (capture.index, capture.time);
         // A capture keeps deleted messages on disk, so it is renewed often while space is short.
@@ -211,6 +214,7 @@ impl Worker {
         else {
             return Ok(());
         };
+        claims::before_change(cx).await?;
         let policy = cx.policy().await?;
         let next =
             backup::prune(&cx.cluster.repository, history.dir(), &policy, history.unfinished()).await?;

@@ -120,6 +120,9 @@ impl Planner<'_> {
                     Upgrade { catalogue: self.catalogue, view: &self.view, supported }.finalize()?;
                 Ok(Decision { commands: Vec::from_iter(command), ..Decision::default() })
             }
+            Change::ClaimBackup(next) => {
+                Ok(Decision { commands: vec![Command::ClaimBackup(next)], ..Decision::default() })
+            }
             Change::RemoveServer(name) => self.remove_server(&name),
             Change::EvacuateServer { server, is_temporary } => self.evacuate_server(&server, is_temporary),
         }

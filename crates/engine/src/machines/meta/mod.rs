@@ -515,6 +515,7 @@ impl Meta {
     fn apply(&mut self, entries: &[Entry], through: Position) {
         let Member { group, leader, .. } = &mut self.member;
         let Servers { version, finalized, .. } = group.catalogue.servers;
+        let backup = group.catalogue.backup;
         let changed = match group.apply(&mut self.cx, entries, through, || leader.as_mut()?.take_committed())
         {
             Ok(changed) => changed,
@@ -528,7 +529,7 @@ impl Meta {
         if have_servers_changed {
             group.servers_changed(&mut self.cx);
         }
-        if have_servers_changed || activated.is_some() {
+        if have_servers_changed || activated.is_some() || backup != group.catalogue.backup {
             self.publish_view();
         }
         if activated.is_some() {

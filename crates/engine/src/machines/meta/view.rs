@@ -165,6 +165,7 @@ impl ViewBuilder<'_> {
             size: self.member.group.catalogue.servers.active().count(),
             replaced: self.peers.replaced(&self.member.group.catalogue),
             skipped_groups: self.member.group.catalogue.skipped.clone(),
+            backup: self.member.group.catalogue.backup,
             upgrade: UpgradeInfo::default(),
             quorum: voting.unwrap_or(voters.len()) / 2 + 1,
             meta_leader: if is_following { group.leader() } else { claimed },

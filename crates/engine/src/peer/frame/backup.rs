@@ -9,6 +9,8 @@ pub(crate) enum BackupFrame {
     Report(BackupReport),
     /// The sender has found that the bucket has lost objects, so the receiver should check its own.
     Loss,
+    /// The sender writes to the bucket, or has found another writer's claim, so the meta leader should make a new one.
+    RenewClaim,
 }
 
 /// A request for a report, from the meta leader or a server that stops. Times are Unix nanoseconds.

@@ -101,7 +101,12 @@ impl Body {
                 ApiFrame::Watched { .. } | ApiFrame::Counts(_) => Some(Feature::ApiSharing),
             },
             Self::Link(_) => Some(Feature::FlowControl),
-            Self::Backup(_) => Some(Feature::ContinuousBackup),
+            Self::Backup(frame) => match **frame {
+                BackupFrame::Poll(_) | BackupFrame::Report(_) | BackupFrame::Loss => {
+                    Some(Feature::ContinuousBackup)
+                }
+                BackupFrame::RenewClaim => Some(Feature::BackupClaims),
+            },
         }
     }
 

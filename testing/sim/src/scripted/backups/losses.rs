@@ -233,8 +233,9 @@ fn a_later_first_sequence_hides_no_loss() {
 }
 
 #[test]
-fn a_rollback_without_a_witness_is_weighed_like_any_other() {
-    let mut bed = Testbed::with_backups(1, 1, &backups());
+fn a_rollback_that_no_witness_or_claim_shows_is_weighed_like_any_other() {
+    let backups = backups();
+    let mut bed = Testbed::with_backups(1, 1, &backups);
     bed.create_stream("S", 1, json!({}));
     add(&mut bed, 1);
     bed.stop(0);
@@ -243,6 +244,7 @@ fn a_rollback_without_a_witness_is_weighed_like_any_other() {
     add(&mut bed, 4);
     bed.kill(0);
     bed.cluster.servers[0].disk = copy;
+    clones::delete_claims(&backups);
     bed.start(0);
     bed.run_for(2 * INTERVAL);
     add(&mut bed, 3);
