@@ -99,8 +99,7 @@ pub struct KeyValueSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sources: Vec<Source>,
     /// Custom metadata. Keys that start with myelin.dev/ or _nats. are reserved, except myelin.dev/intended-problems,
-    /// and myelin.dev/direct-gets: with
-    /// the value replicas, followers answer direct gets too.
+    /// myelin.dev/accepted-loss and myelin.dev/direct-gets: with the value replicas, followers answer direct gets too.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub metadata: BTreeMap<String, String>,
     /// Connection settings and management policies.

@@ -50,6 +50,4 @@ pub mod metadata {
     pub const OWNER: &str = "myelin.dev/owner";
     /// Where a consumer was to begin that was made anew with its position.
     pub const START: &str = "myelin.dev/start";
-    /// Which replicas answer direct gets. A Stream or KeyValue may set it.
-    pub const DIRECT_GETS: &str = "myelin.dev/direct-gets";
 }

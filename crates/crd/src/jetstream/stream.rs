@@ -151,7 +151,7 @@ pub struct StreamSpec {
     /// Republishes stored messages to another subject.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub republish: Option<Republish>,
-    /// Enables direct get requests, which can return stale data.
+    /// Enables direct get requests.
     #[serde(default)]
     pub allow_direct: bool,
     /// Lets this mirror answer direct get requests for its origin.
@@ -185,8 +185,7 @@ pub struct StreamSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumer_limits: Option<ConsumerLimits>,
     /// Custom metadata. Keys that start with myelin.dev/ or _nats. are reserved, except myelin.dev/intended-problems,
-    /// and myelin.dev/direct-gets: with
-    /// the value replicas, followers answer direct gets too.
+    /// myelin.dev/accepted-loss and myelin.dev/direct-gets: with the value replicas, followers answer direct gets too.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub metadata: BTreeMap<String, String>,
     /// Connection settings and management policies.

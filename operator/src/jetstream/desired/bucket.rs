@@ -1,8 +1,8 @@
 //! From the specs of buckets to the streams that hold them, as clients make them.
 
 use api::duration::Nanos;
+use api::jetstream::option_keys::OF_STREAM;
 use api::jetstream::stream::{Compression, Discard, StreamConfig, StreamSource, SubjectTransform};
-use crd::jetstream::metadata::DIRECT_GETS;
 use crd::jetstream::status::EffectiveConfig;
 use crd::jetstream::{KeyValueSpec, ObjectStoreSpec};
 
@@ -56,7 +56,7 @@ pub fn key_value(spec: &KeyValueSpec, present: EffectiveConfig) -> Result<Stream
         allow_direct: true,
         allow_msg_ttl: marker.0 > 0,
         subject_delete_marker_ttl: marker,
-        metadata: metadata(&spec.metadata, &[DIRECT_GETS])?,
+        metadata: metadata(&spec.metadata, &OF_STREAM)?,
         ..unlimited()
     };
     origins(spec, bucket, &mut config)?;

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use api::jetstream::limits::AccountView;
 use api::jetstream::metadata as level;
+use api::jetstream::option_keys::OF_STREAM;
 use api::jetstream::request::StreamRequest;
 use api::jetstream::stream::{
     Compression, ConsumerLimits, Discard, PersistMode, StreamConfig, SubjectTransform, create_request,
 };
 use crd::jetstream::StreamSpec;
-use crd::jetstream::metadata::DIRECT_GETS;
 use crd::jetstream::status::EffectiveConfig;
 use crd::jetstream::stream as spec;
 
@@ -75,7 +75,7 @@ pub fn stream(spec: &StreamSpec, present: EffectiveConfig) -> Result<StreamConfi
         allow_msg_schedules: spec.allow_msg_schedules,
         persist_mode: persist_mode(&spec.persist_mode)?,
         allow_batched: spec.allow_batched || spec.allow_batch_publish,
-        metadata: metadata(&spec.metadata, &[DIRECT_GETS])?,
+        metadata: metadata(&spec.metadata, &OF_STREAM)?,
     };
     fill(config)
 }
