@@ -180,11 +180,18 @@ pub fn follows_newest(cluster: &NatsCluster) -> bool {
     cluster.spec.bootstrap.as_ref().is_some_and(|it| it.from_newest) && cluster.spec.gateway.is_none()
 }
 
-/// Whether the servers report another cluster id than `status.backup.clusterId`.
+/// Whether two cluster ids belong to the same volumes. A backup that leaves its directory to another writer keeps the
+/// first half of its id.
+#[must_use]
+pub fn is_same_store(id: &str, other: &str) -> bool {
+    id.bytes().take(8).eq(other.bytes().take(8))
+}
+
+/// Whether the servers report other volumes than those of `status.backup.clusterId`.
 #[must_use]
 pub fn has_other_store(cluster: &NatsCluster, info: &Info) -> bool {
     let recorded = cluster.status.as_ref().and_then(|status| status.backup.as_ref()?.cluster_id.as_ref());
-    !info.cluster_id.is_empty() && recorded.is_some_and(|id| *id != info.cluster_id)
+    !info.cluster_id.is_empty() && recorded.is_some_and(|id| !is_same_store(id, &info.cluster_id))
 }
 
 #[cfg(test)]

@@ -66,8 +66,12 @@ async fn check_source(context: &Context, object: &NatsRestore) -> Result<Result<
         Api::namespaced(context.client.clone(), &object.namespace().unwrap_or_default());
     let backup = clusters.get_opt(&object.spec.cluster_ref.name).await?.and_then(|it| it.status?.backup);
     Ok(backup.and_then(|it| it.previous_cluster_id.zip(it.cluster_id)).map_or(Ok(()), |(before, since)| {
+        let cause = match restore::is_same_store(&before, &since) {
+            true => "left its backup to another writer",
+            false => "lost all its volumes",
+        };
         Err(format!(
-            "the cluster once lost all its volumes: create the NatsRestore again with sourceClusterId: \"{before}\" for \
+            "the cluster once {cause}: create the NatsRestore again with sourceClusterId: \"{before}\" for \
              the data from before that, or \"{since}\" for the data since"
         ))
     }))

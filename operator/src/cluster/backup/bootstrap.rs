@@ -141,7 +141,8 @@ fn on_other_store(observed: &Observed<'_>) -> Option<Progress> {
     if is_first || !restore::follows_newest(cluster) || !restore::has_other_store(cluster, info) {
         return None;
     }
-    if backup.former_cluster_ids.contains(&info.cluster_id) || old.source_cluster_id == info.cluster_id {
+    let mut known = backup.former_cluster_ids.iter().chain([&old.source_cluster_id]);
+    if known.any(|id| restore::is_same_store(id, &info.cluster_id)) {
         let message = format!("the volumes of JetStream cluster {} have returned", info.cluster_id);
         return Some(restore::noted(old, Phase::Skipped, message, observed.now));
     }
@@ -334,12 +335,13 @@ mod tests {
 
     #[test]
     fn another_store_is_restored_from_the_last_one_that_had_streams_unless_it_is_known() {
+        const LAST: &str = "0123456700000001";
         let next = |id: &str, phase: &str, streams_done: i64, store: &str| {
             let cluster: NatsCluster = serde_json::from_value(json!({
                 "metadata": { "name": "demo", "namespace": "ns", "uid": "u" },
                 "spec": { "bootstrap": { "restore": {}, "fromNewest": true } },
                 "status": {
-                    "backup": { "clusterId": "last", "formerClusterIds": ["old"], "recoverableUntil": "2026-01-01T00:00:00Z" },
+                    "backup": { "clusterId": LAST, "formerClusterIds": ["old"], "recoverableUntil": "2026-01-01T00:00:00Z" },
                     "bootstrap": { "id": id, "phase": phase, "streamsDone": streams_done, "sourceClusterId": "source" },
                 },
             }))
@@ -352,10 +354,12 @@ mod tests {
                 .map(|it| format!("{:?} {}", it.phase, it.source_cluster_id))
                 .unwrap_or_default()
         };
-        assert_eq!(next("u-1", "Completed", 1, "last"), "");
+        assert_eq!(next("u-1", "Completed", 1, LAST), "");
+        // The backup of the same volumes has moved.
+        assert_eq!(next("u-1", "Completed", 1, "01234567ffffffff"), "");
         assert_eq!(next("u-1", "Running", 1, "new"), "");
-        assert_eq!(next("u-1", "Completed", 1, "new"), "Pending last");
-        assert_eq!(next("repeat-last", "Waiting", 1, "new"), "Pending last");
+        assert_eq!(next("u-1", "Completed", 1, "new"), format!("Pending {LAST}"));
+        assert_eq!(next("repeat-last", "Waiting", 1, "new"), format!("Pending {LAST}"));
         assert_eq!(next("repeat-last", "Running", 0, "new"), "Pending source");
         assert_eq!(next("repeat-last", "Running", 0, "old"), "Skipped source");
         assert_eq!(next("u-1", "Completed", 1, "source"), "Skipped source");

@@ -80,7 +80,8 @@ async fn an_encrypted_backup_needs_the_keys_that_wrote_it() {
     create(&server, "second").await;
     let all = messages(&mut js, "orders").await;
     js.ok("STREAM.DELETE.orders", Value::Null).await;
-    for key in s3.keys("").await {
+    // Claims are empty, and may be replaced at any moment.
+    for key in s3.keys("").await.into_iter().filter(|key| !key.contains("/claims/")) {
         let body = String::from_utf8_lossy(&s3.get(&key).await).into_owned();
         assert!(!body.contains("payload") && !body.contains("orders"), "{key}");
     }

@@ -186,7 +186,9 @@ async fn commit(cx: &Context, next: BackupClaim) -> bool {
 
 /// Every server starts its backup again when it applies this.
 async fn leave(cx: &Context, claim: Claim) -> bool {
-    let (from, to) = (cx.cluster.id.0, cx.shared.host.random().max(1));
+    // The first half of the id stays, by which the operator tells a move from a cluster on new volumes.
+    let from = cx.cluster.id.0;
+    let to = from ^ (cx.shared.host.random() >> 32).max(1);
     let moved = Some(BackupMove { from, to, may_be_rollback: !cx.was_uncontested.get() });
     tracing::warn!(
         "JetStream leaves {} to another writer, and continues its backup under the cluster id {}. Either a copy of \

@@ -93,7 +93,8 @@ fn an_idle_original_whose_directory_a_clone_has_taken_restores_only_its_own_mess
         let refusal = restored(&mut live, None).unwrap_err();
         assert!(refusal.contains("another writer has claimed"), "{refusal}");
         add(&mut live, "live");
-        assert_ne!(directory(&mut live), id);
+        let moved = directory(&mut live);
+        assert!(moved != id && moved.as_str().unwrap()[..8] == id.as_str().unwrap()[..8], "{moved} {id}");
         assert_eq!(restored(&mut live, None).unwrap(), ["shared", "live"]);
         assert_eq!(restored(&mut live, Some(&id)).unwrap(), ["shared", "test"]);
     }
