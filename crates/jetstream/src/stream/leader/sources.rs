@@ -301,7 +301,7 @@ impl Sources {
             headers: super::reach::sourced_headers(ctx.state.config(), &fetched.headers),
             payload: fetched.payload.clone(),
         };
-        let (view, known) = (proposer.view(ctx), Known::parse(&fetched.headers));
+        let (view, known) = (proposer.view(ctx), Known::parse(&message.headers));
         let verdict = validate::check_writable(&view, &message).map_err(Rejection::Error).and_then(|()| {
             validate::sourced(&view, &PublishRequest::new(&message, None, &known), mirrored_at)
         });

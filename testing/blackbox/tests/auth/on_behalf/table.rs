@@ -26,7 +26,7 @@ const REQUESTS: [&str; 6] = [
 ];
 const LISTENERS: &str = r#"
 server_name: hub
-websocket { listen: "127.0.0.1:%WEBSOCKET_PORT%", no_tls: true }
+websocket { listen: "127.0.0.1:-1", no_tls: true }
 mqtt { listen: "127.0.0.1:%MQTT_PORT%", js_api_timeout: 20s }
 leafnodes { listen: "127.0.0.1:%LEAFNODE_PORT%" }
 server_tags: [streams]"#;
