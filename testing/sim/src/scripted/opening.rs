@@ -74,12 +74,12 @@ fn they_wait_until_the_stream_is_open() {
 
 #[test]
 fn a_pull_gets_heartbeats_and_expires_meanwhile() {
-    let (mut bed, stream, _) = restarted(1);
-    bed.run_for(SECOND / 100);
+    let (mut bed, ..) = restarted(1);
     let request = json!({"batch": 7, "expires": SECOND / 5, "idle_heartbeat": SECOND / 20});
-    let expired = pull(&mut bed, 0, stream, &request);
+    let pulls = STREAMS.map(|stream| pull(&mut bed, 0, stream, &request));
     bed.run_for(SECOND / 3);
-    assert!(bed.engine(0).health().find_recovering(|_, name| name == stream).is_some());
+    let (_, stream) = bed.engine(0).health().find_recovering(|_, _| true).unwrap();
+    let expired = pulls[STREAMS.iter().position(|own| **own == *stream).unwrap()];
     let statuses = answers(&bed, expired);
     assert!(statuses.starts_with(&["100".into()]) && statuses.ends_with(&["408".into()]), "{statuses:?}");
     assert_eq!(bed.answers(expired).last().unwrap().message.header("Nats-Pending-Messages"), Some("7"));
