@@ -42,7 +42,11 @@ fn restart(bed: &mut Testbed, wipes: bool) {
         bed.kill(server);
     }
     bed.start(server);
-    let stream = bed.engine(0).directory().account(ACCOUNT).and_then(|account| account.stream(b"S"));
+    let stream = bed
+        .engine(if wipes { 0 } else { server })
+        .directory()
+        .account(ACCOUNT)
+        .and_then(|account| account.stream(b"S"));
     if wipes && stream.is_some_and(|own| own.config().storage == Storage::File) {
         bed.rescue_stream("S");
     }

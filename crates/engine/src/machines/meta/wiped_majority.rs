@@ -165,7 +165,11 @@ pub(super) fn rescue_reason(cx: &Context, member: &Member, peers: &Peers) -> Opt
 /// Whether this server leaves its cluster for one that the successors of its lost majority have founded and filled, as
 /// they do if their routes do not name this server.
 pub(super) fn gives_way(cx: &Context, member: &Member, peers: &Peers) -> bool {
-    let Some(census) = Census::take(cx, member, peers) else { return false };
+    let leads = |peer: &Peer| peer.hello.leads_meta && peer.hello.cluster == member.identity.cluster;
+    if member.group.view().leader().is_some() || peers.heard().any(leads) {
+        return false;
+    }
+    let census = Census { cx, member, peers };
     let is_in_other_cluster = |server: &&Server| {
         let hello = census.hello(server).filter(|hello| hello.profile.store != server.profile.store);
         hello
