@@ -152,8 +152,8 @@ impl Requests {
 
     /// Whether a request on this subject would have a receiver.
     pub(super) fn has_receiver(&self, subject: &[u8]) -> bool {
-        let mut publisher = Publisher::new(Arc::clone(&self.bus));
-        self.map(subject).is_some_and(|subject| publisher.has_interest(&self.account, &subject))
+        // `Publisher::has_interest` would not count the subscription of the API.
+        self.map(subject).is_some_and(|subject| !self.account.interest.plan(&subject).1.is_empty())
     }
 
     /// `js_api_timeout`.
