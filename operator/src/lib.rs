@@ -3,6 +3,7 @@
 //! A reconcile observes, plans in pure functions, applies the plan and reports. It never sleeps: a wait is recorded in
 //! the status and ends with a requeue. `docs/architecture.md` describes the layers.
 
+mod attempt;
 pub mod autoscaler;
 pub mod backup;
 pub mod cluster;

@@ -4,7 +4,6 @@
 //! this operator does not know. Such an object gets an error status and is otherwise left alone.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use crd::conditions::{self, ConditionType, Reason, finding};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
@@ -20,9 +19,6 @@ use crate::context::Context;
 use crate::error::{Error, with_deadline};
 use crate::kubernetes::writer::Object;
 
-/// Delay before retrying a failed status update.
-const RETRY: Duration = Duration::from_secs(30);
-
 /// Reconciles a decoded object, or reports why it could not be decoded.
 pub async fn reconcile<K: Object, F: Future<Output = Result<Action, Error>>>(
     object: Arc<DeserializeGuard<K>>,
@@ -35,14 +31,6 @@ pub async fn reconcile<K: Object, F: Future<Output = Result<Action, Error>>>(
             with_deadline(Box::pin(report(&context, &ApiResource::erase::<K>(&()), invalid))).await
         }
     }
-}
-
-/// The error policy that goes with [`reconcile`].
-pub fn after_error<K: Object>(
-    object: &DeserializeGuard<K>,
-    decoded: impl FnOnce(Arc<K>) -> Action,
-) -> Action {
-    object.0.as_ref().map_or_else(|_| Action::requeue(RETRY), |object| decoded(Arc::new(object.clone())))
 }
 
 async fn report(context: &Context, resource: &ApiResource, invalid: &InvalidObject) -> Result<Action, Error> {

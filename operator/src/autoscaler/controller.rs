@@ -13,7 +13,7 @@ use kube::runtime::watcher;
 use super::reconcile::{self, State};
 use crate::context::Context;
 use crate::kubernetes::scope::{api, scopes};
-use crate::undecodable;
+use crate::{attempt, undecodable};
 
 /// The most concurrent polls.
 const CONCURRENCY: u16 = 32;
@@ -48,17 +48,12 @@ where
                     reconcile::reconcile(object, state)
                 })
             },
-            |object, error, state| {
-                undecodable::after_error(&object, |object| reconcile::after_error(object, error, state))
-            },
+            |object, error, state| attempt::retry(&state.context, &*object, error),
             Arc::clone(&state),
         )
         .for_each(|result| {
-            if let Err(error) = result {
-                tracing::debug!(%error, "controller error");
-            }
             state.prune(&objects.state());
-            std::future::ready(())
+            attempt::log(result)
         })
         .await;
 }

@@ -22,9 +22,10 @@ use super::pods::Shortfall;
 use super::report::{self, Outcome};
 use super::target::{self, Kinds};
 use super::{conflict, stale};
+use crate::attempt;
 use crate::connection::problem::Problem;
 use crate::context::Context;
-use crate::error::{Error, with_deadline};
+use crate::error::Error;
 use crate::sources::read::{self, Link};
 
 /// How long the result of a check for other autoscalers is cached.
@@ -95,29 +96,7 @@ impl State {
 /// # Errors
 /// If a retry may help. The error is in the status too.
 pub async fn reconcile(object: Arc<NatsAutoscaler>, state: Arc<State>) -> Result<Action, Error> {
-    let started = Instant::now();
-    let result = with_deadline(Box::pin(run(&object, &state))).await;
-    let metrics = &state.context.metrics;
-    let word = if result.is_ok() { "success" } else { "error" };
-    metrics.reconciles.with_label_values(&["natsautoscaler", word]).inc();
-    metrics.reconcile_seconds.with_label_values(&["natsautoscaler"]).observe(started.elapsed().as_secs_f64());
-    if result.is_ok() {
-        state.context.succeeded(&key(&object));
-    }
-    result
-}
-
-/// The controller's error policy: requeue with backoff.
-#[must_use]
-#[expect(clippy::needless_pass_by_value, reason = "the controller hands over its own reference")]
-pub fn after_error(object: Arc<NatsAutoscaler>, error: &Error, state: Arc<State>) -> Action {
-    let pause = state.context.backoff(&key(&object));
-    tracing::warn!(autoscaler = key(&object), %error, pause_ms = pause.as_millis(), "poll failed");
-    Action::requeue(pause)
-}
-
-fn key(object: &NatsAutoscaler) -> String {
-    format!("autoscaler {}/{}", object.namespace().unwrap_or_default(), object.name_any())
+    attempt::run(&state.context, &*object, Box::pin(run(&object, &state))).await
 }
 
 async fn run(cached: &NatsAutoscaler, state: &State) -> Result<Action, Error> {
@@ -156,17 +135,19 @@ async fn run(cached: &NatsAutoscaler, state: &State) -> Result<Action, Error> {
     }
     poll.seen = Some(seen);
     let now = Timestamp::now();
-    let plan = Plan::of(&object.spec);
-    let (outcome, pause) = match &plan {
+    let mut outcome = Outcome::default();
+    let pause = match Plan::of(&object.spec) {
         Err(error) => {
-            let outcome =
-                Outcome { stalled: Some((Reason::InvalidSpec, error.to_string())), ..Outcome::default() };
-            (outcome, STALLED_INTERVAL)
+            outcome.stalled = Some((Reason::InvalidSpec, error.to_string()));
+            STALLED_INTERVAL
         }
         Ok(plan) => {
-            let outcome = act(state, &object, plan, &mut poll, now).await?;
-            let interval = outcome.decision.map_or(plan.poll, |decision| plan.interval(decision.desired));
-            (outcome, span(interval))
+            match poll_and_write(state, &object, &plan, &mut poll, (now, &mut outcome)).await {
+                Ok(()) => {}
+                Err(error @ Error::Stopped(_)) => return Err(error),
+                Err(error) => outcome.failed = Some((error.reconciled_reason(), error.to_string())),
+            }
+            span(outcome.decision.map_or(plan.poll, |decision| plan.interval(decision.desired)))
         }
     };
     poll.next = Some(Instant::now() + pause);
@@ -178,24 +159,7 @@ fn span(span: k8s_openapi::jiff::SignedDuration) -> Duration {
     Duration::try_from(span).unwrap_or(Duration::from_secs(1)).max(Duration::from_secs(1))
 }
 
-/// Reads, decides and scales. An error is recorded in the outcome, so that it is reported.
-async fn act(
-    state: &State,
-    object: &NatsAutoscaler,
-    plan: &Plan,
-    poll: &mut PollState,
-    now: Timestamp,
-) -> Result<Outcome, Error> {
-    let mut outcome = Outcome::default();
-    if let Err(error) = poll_and_write(state, object, plan, poll, (now, &mut outcome)).await {
-        if matches!(error, Error::Stopped(_)) {
-            return Err(error);
-        }
-        outcome.failed = Some((error.reconciled_reason(), error.to_string()));
-    }
-    Ok(outcome)
-}
-
+/// Reads, decides and scales.
 async fn poll_and_write(
     state: &State,
     object: &NatsAutoscaler,

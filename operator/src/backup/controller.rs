@@ -1,7 +1,7 @@
 //! The watches of NatsBackups and NatsRestores.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crd::NatsRestore;
 use futures::StreamExt;
@@ -14,10 +14,10 @@ use kube::runtime::watcher::{self, Event, watcher};
 
 use super::{create, restore};
 use crate::context::Context;
-use crate::error::{Error, with_deadline};
+use crate::error::Error;
 use crate::kubernetes::scope::{api, scopes};
 use crate::kubernetes::writer::Object;
-use crate::undecodable;
+use crate::{attempt, undecodable};
 
 /// The most concurrent polls of one kind, and the most concurrent cancellations.
 const CONCURRENCY: u16 = 16;
@@ -57,10 +57,7 @@ async fn poll<K, R, F>(
     F: Future<Output = ()> + Send + Sync + 'static,
 {
     let measured = move |object: Arc<K>, context: Arc<Context>| async move {
-        let started = Instant::now();
-        let result = with_deadline(Box::pin(reconcile(object, Arc::clone(&context)))).await;
-        context.metrics.record_reconcile(&K::kind(&()).to_lowercase(), started, result.is_ok());
-        result
+        attempt::run(&context, &*object, Box::pin(reconcile(Arc::clone(&object), Arc::clone(&context)))).await
     };
     Controller::new(api::<DeserializeGuard<K>>(&context.client, scope), watcher::Config::default())
         .with_config(Config::default().concurrency(CONCURRENCY).debounce(DEBOUNCE))
@@ -75,11 +72,7 @@ async fn poll<K, R, F>(
             },
             Arc::clone(context),
         )
-        .for_each(|result| async move {
-            if let Err(error) = result {
-                tracing::debug!(%error, "controller error");
-            }
-        })
+        .for_each(attempt::log)
         .await;
 }
 

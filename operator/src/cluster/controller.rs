@@ -22,7 +22,7 @@ use crate::context::Context;
 use crate::kubernetes::scope::{api, scopes};
 use crate::objects::files;
 use crate::objects::identity::Identity;
-use crate::undecodable;
+use crate::{attempt, undecodable};
 
 type Guarded = DeserializeGuard<NatsCluster>;
 
@@ -93,16 +93,10 @@ async fn run_in<F>(
                     reconcile::reconcile(object, context)
                 })
             },
-            |object, error, context| {
-                undecodable::after_error(&object, |object| reconcile::after_error(object, error, context))
-            },
+            |object, error, context| attempt::retry(&context, &*object, error),
             Arc::clone(&context),
         )
-        .for_each(|result| async move {
-            if let Err(error) = result {
-                tracing::debug!(%error, "controller error");
-            }
-        })
+        .for_each(attempt::log)
         .await;
 }
 

@@ -28,10 +28,10 @@ use super::storage::recovery::{self, Recovery};
 use super::workload::{self, network, scratch_volumes, serving};
 use super::{deletion, rebalance, status, tenancy, transitions};
 use crate::context::Context;
-use crate::error::{Error, with_deadline};
-use crate::events;
+use crate::error::Error;
 use crate::nats::system;
 use crate::objects::identity::Identity;
+use crate::{attempt, events};
 
 /// The requeue interval of a settled cluster.
 const IDLE: Duration = Duration::from_secs(30);
@@ -50,26 +50,7 @@ const UNWATCHED: Duration = Duration::from_secs(5);
 /// # Errors
 /// If a retry may help. The error is in the status too.
 pub async fn reconcile(cluster: Arc<NatsCluster>, context: Arc<Context>) -> Result<Action, Error> {
-    let started = std::time::Instant::now();
-    let result = with_deadline(Box::pin(run(&cluster, &context))).await;
-    context.metrics.record_reconcile("natscluster", started, result.is_ok());
-    if result.is_ok() {
-        context.succeeded(&key(&cluster));
-    }
-    result
-}
-
-/// The controller's error policy: requeue with backoff.
-#[must_use]
-#[expect(clippy::needless_pass_by_value, reason = "the controller hands over its own reference")]
-pub fn after_error(cluster: Arc<NatsCluster>, error: &Error, context: Arc<Context>) -> Action {
-    let pause = context.backoff(&key(&cluster));
-    tracing::warn!(cluster = key(&cluster), %error, pause_ms = pause.as_millis(), "reconcile failed");
-    Action::requeue(pause)
-}
-
-fn key(cluster: &NatsCluster) -> String {
-    format!("{}/{}", cluster.namespace().unwrap_or_default(), cluster.name_any())
+    attempt::run(&context, &*cluster, Box::pin(run(&cluster, &context))).await
 }
 
 async fn run(cached: &NatsCluster, context: &Context) -> Result<Action, Error> {

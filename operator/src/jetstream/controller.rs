@@ -24,7 +24,7 @@ use tokio::time::MissedTickBehavior;
 use super::asset::Asset;
 use super::index::ObjectKey;
 use super::pool::Notification;
-use super::state::{State, label};
+use super::state::State;
 use super::versions::Versions;
 use super::{accounts, reconcile, retention, volume_losses};
 use crate::connection::dependency::Dependency;
@@ -34,7 +34,7 @@ use crate::context::Context;
 use crate::error::{Error, with_deadline};
 use crate::kubernetes::scope::{api, scopes};
 use crate::kubernetes::writer::Object;
-use crate::undecodable;
+use crate::{attempt, undecodable};
 
 /// Passes of one kind at a time.
 const CONCURRENCY: u16 = 32;
@@ -256,20 +256,9 @@ async fn work<K, F>(
         result.inspect(clean_up).boxed()
     };
     let after_error = |object: Arc<DeserializeGuard<K>>, error: &Error, state: Arc<State>| {
-        undecodable::after_error(&object, |object| {
-            let object = label(&ObjectKey::of(kind, &*object));
-            let pause = state.context.backoff(&object);
-            tracing::warn!(object, %error, pause_ms = pause.as_millis(), "reconcile failed");
-            Action::requeue(pause)
-        })
+        attempt::retry(&state.context, &*object, error)
     };
-    applier(run, after_error, Arc::clone(state), store, queue, config)
-        .for_each(|result| async move {
-            if let Err(error) = result {
-                tracing::debug!(%error, kind, "controller error");
-            }
-        })
-        .await;
+    applier(run, after_error, Arc::clone(state), store, queue, config).for_each(attempt::log).await;
 }
 
 /// Objects of one kind that connect by an Account.

@@ -160,20 +160,21 @@ impl Identity {
     /// Metadata of an object that is deleted with the cluster.
     #[must_use]
     pub fn owned(&self, name: String) -> ObjectMeta {
-        ObjectMeta { owner_references: Some(vec![self.owner.clone()]), ..self.unowned(name) }
+        ObjectMeta {
+            owner_references: Some(vec![self.owner.clone()]),
+            annotations: None,
+            ..self.retained(name)
+        }
     }
 
     /// Metadata of an object that outlives the cluster, unless its finalizer deletes it.
     #[must_use]
     pub fn retained(&self, name: String) -> ObjectMeta {
-        ObjectMeta { annotations: Some(prune_protection(&Labels::new())), ..self.unowned(name) }
-    }
-
-    fn unowned(&self, name: String) -> ObjectMeta {
         ObjectMeta {
             name: Some(name),
             namespace: Some(self.namespace.clone()),
             labels: Some(self.labels(&Labels::new())),
+            annotations: Some(prune_protection(&Labels::new())),
             ..ObjectMeta::default()
         }
     }
