@@ -102,6 +102,7 @@ fn a_restart_sets_nothing_aside_for_a_stream_that_has_moved_away_in_a_later_epoc
     bed.create_stream("S", 1, json!({"placement": {"tags": ["n1"]}}));
     bed.wipe(1);
     bed.start(1);
+    bed.rescue_stream("S");
     bed.run_for(10 * SECOND);
     let mut config = bed.api(0, ACCOUNT, "STREAM.INFO.S", "")["config"].take();
     config["placement"] = json!({"tags": ["n2"]});

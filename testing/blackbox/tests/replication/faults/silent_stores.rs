@@ -61,7 +61,7 @@ async fn the_survivor_of_an_ephemeral_cluster_joins_the_one_that_its_successors_
     old[2].reload(&config(2, 1)).await.unwrap();
     old[2].await_log("its file streams are set aside").await;
     await_messages(&old, 2, "NEW", 1).await;
-    new.await_healthy().await;
+    await_messages(&new, 0, "NEW", 1).await;
     recovers("the survivor is healthy, and names its copy", async || {
         let health = old[2].get("/healthz?details=true").await;
         if health.status == 200 && health.body.contains("OLD") { Ok(()) } else { Err(health.body) }

@@ -215,6 +215,7 @@ fn a_mirror_has_not_refetched_the_messages_of_an_origin_that_was_emptied_too() {
     };
     fill(&mut bed, 3);
     replace_disk(&mut bed);
+    bed.rescue_stream("O");
     fill(&mut bed, 2);
     assert_eq!(offered(&mut bed), [2, 3]);
     fill(&mut bed, 2);
