@@ -117,12 +117,13 @@ async fn another_account_must_import_the_subject() {
 #[tokio::test]
 async fn a_leafnode_is_held_to_its_users_permissions() {
     let (server, mut root) = server_with_stream().await;
-    root.client.subscribe("answer", "leaf").await;
+    root.client.subscribe("_INBOX.answer", "leaf").await;
     root.client.flush().await;
     let mut leaf = super::leafnode(&server, "u", "p").await;
     for (subject, expected) in [("dead.other", json!(20_001)), ("dead.u", Value::Null)] {
         let body = body(subject);
-        leaf.send(format!("LMSG $JS.hub.API.CONSUMER.CREATE.S.c answer {}\r\n{body}\r\n", body.len())).await;
+        leaf.send(format!("LMSG $JS.hub.API.CONSUMER.CREATE.S.c _INBOX.answer {}\r\n{body}\r\n", body.len()))
+            .await;
         let answer: Value = serde_json::from_str(&root.client.message().await.payload).unwrap();
         assert_eq!(answer["error"]["err_code"], expected, "{answer}");
     }
@@ -230,12 +231,13 @@ async fn an_import_in_parts_cannot_hide_the_subject() {
 #[tokio::test]
 async fn a_leafnodes_restore_is_held_to_its_users_permissions() {
     let (server, mut root) = server_with_stream().await;
-    root.client.subscribe("answer", "leaf").await;
+    root.client.subscribe("_INBOX.answer", "leaf").await;
     let mut leaf = super::leafnode(&server, "u", "p").await;
     for (subject, expected) in [("dead.other", json!(20_001)), ("dead.u", Value::Null)] {
         let copy = backup_with(&mut root, subject).await;
         let body = json!({"config": copy.config, "state": copy.state}).to_string();
-        leaf.send(format!("LMSG $JS.hub.API.STREAM.RESTORE.S answer {}\r\n{body}\r\n", body.len())).await;
+        leaf.send(format!("LMSG $JS.hub.API.STREAM.RESTORE.S _INBOX.answer {}\r\n{body}\r\n", body.len()))
+            .await;
         let answer = root.client.message().await;
         assert_eq!(upload(&mut root, &answer.payload, &copy).await, expected);
     }

@@ -78,12 +78,13 @@ async fn the_requester_must_be_able_to_read_the_letter_and_publish_its_job() {
         let answer = JetStream::user(&server, user, "p").await.request(subject, &block, &body).await.payload;
         assert!(answer.contains(expected), "{user} on {subject}: {answer}");
     }
-    root.client.subscribe("answer", "leaf").await;
+    root.client.subscribe("_INBOX.answer", "leaf").await;
     root.client.flush().await;
     for (user, expected) in [("blind", unreadable), ("mute", unwritable)] {
         let (mut leaf, sizes) =
             (super::leafnode(&server, user, "p").await, [block.len(), block.len() + body.len()]);
-        leaf.send(format!("HMSG {in_domain} answer {} {}\r\n{block}{body}\r\n", sizes[0], sizes[1])).await;
+        leaf.send(format!("HMSG {in_domain} _INBOX.answer {} {}\r\n{block}{body}\r\n", sizes[0], sizes[1]))
+            .await;
         let answer = root.client.message().await.payload;
         assert!(answer.contains(expected), "leafnode of {user}: {answer}");
     }
