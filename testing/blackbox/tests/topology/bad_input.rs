@@ -84,7 +84,7 @@ async fn a_stream_does_not_store_a_denied_or_invalid_subject() {
     let top = format!("{}\njetstream {{ store_dir: '%DIR%/js' }}", restricted("jetstream: on"));
     let network = Network::start(vec![Site::new("hub", [&myelin()]).top(&top).hub(HUB)]).await;
     let mut owner = JetStream::user(&network["hub"][0], "a", "a").await;
-    owner.stream(json!({"name": "S", "subjects": ["d.*"]})).await;
+    owner.stream(json!({"name": "S", "subjects": ["d.mine"]})).await;
     let mut leaf = leafnode(&network["hub"][0], false).await;
     for stored in ["x..>", "d.other", "d.allowed"] {
         leaf.send(format!("LMSG d.mine $JS.ACK.a.b.1.1.1.1.0@{stored} 0\r\n\r\n")).await;
