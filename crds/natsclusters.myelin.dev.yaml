@@ -36,6 +36,9 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .status.message
+      name: Message
+      type: string
     - jsonPath: .status.config.appliedHash
       name: Config
       priority: 1
@@ -584,8 +587,8 @@ spec:
                 type: boolean
               allowedNamespaces:
                 description: |-
-                  Other namespaces that may create NatsAccounts on this cluster, and streams and autoscalers in the accounts
-                  of auth.accounts. None if omitted.
+                  Other namespaces that may create NatsAccounts on this cluster, which gives no access to auth.accounts. In the
+                  auth modes None, Token and Jwt, they may create streams and autoscalers in any account. None if omitted.
                 nullable: true
                 properties:
                   from:
@@ -1429,6 +1432,11 @@ spec:
                     minLength: 1
                     nullable: true
                     type: string
+                  noTls:
+                    description: |-
+                      Confirms that passwords may cross the network in clear text. Required without tls if the Service is a load
+                      balancer or node port, or with externalAccess.
+                    type: boolean
                   pingInterval:
                     description: Interval between pings to a client.
                     maxLength: 32
@@ -1691,13 +1699,11 @@ spec:
                     type: object
                 type: object
               deletionPolicy:
-                default: Delete
-                description: |-
-                  Delete or Retain. Retain keeps the generated CA and the operator's credentials when the cluster is
-                  deleted. For PVCs, see storage.retention.
+                description: What happens to the CA and the operator's credentials when the cluster is deleted.
                 enum:
                 - Delete
                 - Retain
+                nullable: true
                 type: string
               disruption:
                 default:
@@ -3036,7 +3042,9 @@ spec:
                     minimum: 1.0
                     type: integer
                   service:
-                    description: The Service `<name>-monitoring`. None if omitted. The port has no authentication.
+                    description: |-
+                      The Service `<name>-monitoring`. None if omitted. The port has no authentication, and admits only the
+                      peers in networkPolicy.monitoringFrom from outside the namespace.
                     nullable: true
                     properties:
                       annotations:
@@ -3218,6 +3226,11 @@ spec:
                     minLength: 1
                     nullable: true
                     type: string
+                  noTls:
+                    description: |-
+                      Confirms that passwords may cross the network in clear text. Required without tls if the Service is a load
+                      balancer or node port.
+                    type: boolean
                   port:
                     default: 1883
                     description: MQTT port.
@@ -3394,7 +3407,9 @@ spec:
                       rule: '[has(self.builtin), has(self.secret), has(self.certManager)].filter(x, x).size() == 1'
                 type: object
               networkPolicy:
-                description: Restricts connections to the server pods. No NetworkPolicy is created if omitted.
+                description: |-
+                  Restricts connections to all ports of the server pods. If omitted, only the monitoring port is restricted, or
+                  nothing if another NetworkPolicy selects the pods.
                 nullable: true
                 properties:
                   clientsFrom:
@@ -3489,7 +3504,7 @@ spec:
                     nullable: true
                     type: array
                   monitoringFrom:
-                    description: Peers that may use the monitoring port, such as Prometheus.
+                    description: Peers that may use the monitoring port besides this namespace and the operator, such as Prometheus.
                     items:
                       description: NetworkPolicyPeer describes a peer to allow traffic to/from. Only certain combinations of fields are allowed
                       properties:
@@ -4191,7 +4206,7 @@ spec:
                     properties:
                       whenDeleted:
                         default: Retain
-                        description: Retain or Delete the PVCs when the NatsCluster is deleted.
+                        description: Retain or Delete the PVCs, the CA and the credentials when the NatsCluster is deleted.
                         enum:
                         - Retain
                         - Delete
@@ -4426,7 +4441,9 @@ spec:
                     nullable: true
                     type: string
                   allowedOrigins:
-                    description: Origins that browsers may connect from, such as `https://app.example.com`. All if omitted.
+                    description: |-
+                      Origins that browsers may connect from, such as `https://app.example.com`. If omitted, pages of other origins
+                      need credentials of their own.
                     items:
                       maxLength: 512
                       minLength: 1
@@ -4610,6 +4627,10 @@ spec:
               rule: '!has(self.console) || has(self.websocket) || !(8080 in [self.clients.port, self.routes.port, self.monitoring.port, has(self.gateway) ? self.gateway.port : 0, has(self.mqtt) ? self.mqtt.port : 0, has(self.leafnodes) && has(self.leafnodes.listener) ? self.leafnodes.listener.port : 0])'
             - message: 'externalAccess gives each server its own advertised address: remove clients.advertise'
               rule: '!has(self.externalAccess) || !has(self.clients.advertise)'
+            - message: 'client passwords would leave the cluster in clear text: set clients.tls, or confirm with clients.noTls'
+              rule: '!((has(self.externalAccess) || self.service.type != ''ClusterIP'') && !has(self.clients.tls) && !(has(self.clients.noTls) && self.clients.noTls)) || (has(oldSelf.externalAccess) || oldSelf.service.type != ''ClusterIP'') && !has(oldSelf.clients.tls) && !(has(oldSelf.clients.noTls) && oldSelf.clients.noTls)'
+            - message: 'MQTT passwords would leave the cluster in clear text: set mqtt.tls, or confirm with mqtt.noTls'
+              rule: '!((has(self.mqtt) && self.mqtt.service.type != ''ClusterIP'') && !has(self.mqtt.tls) && !(has(self.mqtt.noTls) && self.mqtt.noTls)) || (has(oldSelf.mqtt) && oldSelf.mqtt.service.type != ''ClusterIP'') && !has(oldSelf.mqtt.tls) && !(has(oldSelf.mqtt.noTls) && oldSelf.mqtt.noTls)'
             - message: 'clients.noAuthUser lets clients in without a password: set auth.allowAnonymous to true as well, or remove noAuthUser'
               rule: '!has(self.clients.noAuthUser) || self.auth.allowAnonymous'
             - message: 'storage cannot change between volume and ephemeral while JetStream is configured, because messages would be lost: remove jetstream first, or create a new NatsCluster'
@@ -5038,6 +5059,9 @@ spec:
                   type: object
                 maxItems: 64
                 type: array
+              message:
+                description: The cause of a problem, for the MESSAGE column.
+                type: string
               metaGroup:
                 description: State of JetStream replication. Absent for a single server.
                 nullable: true
@@ -5126,6 +5150,36 @@ spec:
                 description: Number of pods.
                 format: int32
                 type: integer
+              retained:
+                description: Up to 100 streams whose resources were deleted.
+                items:
+                  description: A stream or consumer whose resource was deleted.
+                  properties:
+                    account:
+                      description: Name of its account, if the operator knows it.
+                      type: string
+                    command:
+                      default: ''
+                      description: The command that removes it.
+                      type: string
+                    consumer:
+                      description: Name of the consumer. Absent for a stream.
+                      type: string
+                    effect:
+                      default: ''
+                      description: What it holds or blocks.
+                      type: string
+                    messages:
+                      default: 0
+                      description: Number of messages that the stream stores, or that the consumer has not finished.
+                      format: int64
+                      type: integer
+                    stream:
+                      default: ''
+                      description: Name of the stream.
+                      type: string
+                  type: object
+                type: array
               rollout:
                 description: The rollout in progress.
                 nullable: true
@@ -5259,6 +5313,11 @@ spec:
                 x-kubernetes-list-map-keys:
                 - name
                 x-kubernetes-list-type: map
+              unreplicatedStreams:
+                description: In a cluster of several servers, up to 100 streams that have messages and only one copy, as `account/stream`.
+                items:
+                  type: string
+                type: array
               upgrade:
                 description: The cluster version, and whether the servers can return to the previous image. Absent while no server reports it.
                 nullable: true

@@ -129,16 +129,18 @@ spec:
                 type: string
               deletionPolicy:
                 description: |-
-                  Delete or Retain the stream or consumer when this resource is deleted. Defaults to the chart value
-                  defaults.deletionPolicy, but a consumer without it stays with a retained stream. preventDelete forces Retain.
+                  Retain or Delete the stream or consumer when this resource is deleted. Defaults to the chart value
+                  defaults.deletionPolicy, which is Retain. preventDelete forces Retain.
                 enum:
-                - Delete
                 - Retain
+                - Delete
                 nullable: true
                 type: string
               deletionProtection:
                 default: None
-                description: NonEmpty blocks deletion while a stream has messages or a consumer has pending messages.
+                description: |-
+                  NonEmpty blocks deletionPolicy Delete and updateStrategy Recreate while a stream has messages or a consumer has
+                  pending messages.
                 enum:
                 - None
                 - NonEmpty
@@ -210,11 +212,13 @@ spec:
                 nullable: true
                 type: string
               replicas:
-                default: 1
-                description: Number of replicas, from 1 to 5. Can be changed in place.
+                description: |-
+                  Number of replicas, from 1 to 5. Can be changed in place. If omitted, a new bucket gets one for each server, up to
+                  three, and an existing one keeps its number.
                 format: int64
                 maximum: 5.0
                 minimum: 1.0
+                nullable: true
                 type: integer
               requestTimeout:
                 description: Timeout of JetStream API requests. Defaults to 10s.
@@ -230,7 +234,7 @@ spec:
                   type: string
                 type: array
               storage:
-                description: 'Storage type: file or memory. Buckets default to file.'
+                description: 'Storage type: file or memory. If omitted, a new stream or bucket is in files, and an existing one keeps its type.'
                 enum:
                 - file
                 - memory
@@ -371,6 +375,33 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              config:
+                description: The server's values of the settings that the spec can omit.
+                nullable: true
+                properties:
+                  ackPolicy:
+                    description: Ack policy of a consumer.
+                    nullable: true
+                    type: string
+                  history:
+                    description: Number of revisions per key of a key-value bucket.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  replicas:
+                    description: Number of replicas of a stream or bucket.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  retention:
+                    description: Retention policy of a stream.
+                    nullable: true
+                    type: string
+                  storage:
+                    description: Storage type of a stream or bucket.
+                    nullable: true
+                    type: string
+                type: object
               created:
                 description: Creation time on the server.
                 format: date-time
@@ -431,6 +462,36 @@ spec:
                     description: Why the change is needed, or why it is not applied.
                     type: string
                 type: object
+              retained:
+                description: Up to 100 consumers of the stream whose resources were deleted.
+                items:
+                  description: A stream or consumer whose resource was deleted.
+                  properties:
+                    account:
+                      description: Name of its account, if the operator knows it.
+                      type: string
+                    command:
+                      default: ''
+                      description: The command that removes it.
+                      type: string
+                    consumer:
+                      description: Name of the consumer. Absent for a stream.
+                      type: string
+                    effect:
+                      default: ''
+                      description: What it holds or blocks.
+                      type: string
+                    messages:
+                      default: 0
+                      description: Number of messages that the stream stores, or that the consumer has not finished.
+                      format: int64
+                      type: integer
+                    stream:
+                      default: ''
+                      description: Name of the stream.
+                      type: string
+                  type: object
+                type: array
               server:
                 description: The server that the operator is connected to.
                 nullable: true

@@ -37,7 +37,7 @@ spec:
       name: Consumer
       type: string
     - description: The ack policy.
-      jsonPath: .spec.ackPolicy
+      jsonPath: .status.config.ackPolicy
       name: Ack Policy
       type: string
     - jsonPath: .status.state.pending
@@ -98,16 +98,17 @@ spec:
                 - name
                 type: object
               ackPolicy:
-                default: none
                 description: |-
                   How messages are acknowledged: none, all (an ack covers earlier messages), explicit (each message) or
-                  flow_control. flowControl is an alias of flow_control.
+                  flow_control. flowControl is an alias of flow_control. If omitted, a new consumer has explicit, and an existing one
+                  keeps its policy.
                 enum:
                 - none
                 - all
                 - explicit
                 - flowControl
                 - flow_control
+                nullable: true
                 type: string
               ackWait:
                 default: 1ns
@@ -189,16 +190,18 @@ spec:
                   rule: self.matches(r'^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$')
               deletionPolicy:
                 description: |-
-                  Delete or Retain the stream or consumer when this resource is deleted. Defaults to the chart value
-                  defaults.deletionPolicy, but a consumer without it stays with a retained stream. preventDelete forces Retain.
+                  Retain or Delete the stream or consumer when this resource is deleted. Defaults to the chart value
+                  defaults.deletionPolicy, which is Retain. preventDelete forces Retain.
                 enum:
-                - Delete
                 - Retain
+                - Delete
                 nullable: true
                 type: string
               deletionProtection:
                 default: None
-                description: NonEmpty blocks deletion while a stream has messages or a consumer has pending messages.
+                description: |-
+                  NonEmpty blocks deletionPolicy Delete and updateStrategy Recreate while a stream has messages or a consumer has
+                  pending messages.
                 enum:
                 - None
                 - NonEmpty
@@ -539,6 +542,33 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              config:
+                description: The server's values of the settings that the spec can omit.
+                nullable: true
+                properties:
+                  ackPolicy:
+                    description: Ack policy of a consumer.
+                    nullable: true
+                    type: string
+                  history:
+                    description: Number of revisions per key of a key-value bucket.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  replicas:
+                    description: Number of replicas of a stream or bucket.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  retention:
+                    description: Retention policy of a stream.
+                    nullable: true
+                    type: string
+                  storage:
+                    description: Storage type of a stream or bucket.
+                    nullable: true
+                    type: string
+                type: object
               consumerName:
                 description: Name of the consumer.
                 type: string
@@ -659,10 +689,6 @@ spec:
                 type: object
               streamName:
                 description: Name of the stream.
-                type: string
-              streamOwner:
-                description: Uid of the last resource that managed the stream. If that retains the stream, the consumer stays too.
-                nullable: true
                 type: string
             type: object
         title: Consumer

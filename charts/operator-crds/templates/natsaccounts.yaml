@@ -40,6 +40,9 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .status.conditions[?(@.type=="Ready")].message
+      name: Message
+      type: string
     - jsonPath: .status.quotaUse.memoryPercent
       name: Memory %
       priority: 1
@@ -200,13 +203,14 @@ spec:
                     type: object
                 type: object
               deletionPolicy:
-                default: Protect
+                default: Retain
                 description: |-
-                  Protect blocks deletion while the account has streams. Retain removes the account and leaves its streams
-                  on disk, where a new account of the same name finds them.
+                  Retain leaves the account's file streams on disk when this resource is deleted, for a later account of the same
+                  name. Delete deletes all its streams. Protect is the same as Retain.
                 enum:
-                - Protect
                 - Retain
+                - Delete
+                - Protect
                 type: string
               exports:
                 description: Subjects offered to other accounts.
@@ -500,6 +504,36 @@ spec:
                     nullable: true
                     type: integer
                 type: object
+              retained:
+                description: Up to 100 streams of the account whose resources were deleted.
+                items:
+                  description: A stream or consumer whose resource was deleted.
+                  properties:
+                    account:
+                      description: Name of its account, if the operator knows it.
+                      type: string
+                    command:
+                      default: ''
+                      description: The command that removes it.
+                      type: string
+                    consumer:
+                      description: Name of the consumer. Absent for a stream.
+                      type: string
+                    effect:
+                      default: ''
+                      description: What it holds or blocks.
+                      type: string
+                    messages:
+                      default: 0
+                      description: Number of messages that the stream stores, or that the consumer has not finished.
+                      format: int64
+                      type: integer
+                    stream:
+                      default: ''
+                      description: Name of the stream.
+                      type: string
+                  type: object
+                type: array
               wasAccepted:
                 description: Whether a cluster has ever accepted the account, so that it may have streams.
                 type: boolean

@@ -56,15 +56,15 @@ spec:
       name: Leader
       priority: 1
       type: string
-    - jsonPath: .spec.retention
+    - jsonPath: .status.config.retention
       name: Retention
       priority: 1
       type: string
-    - jsonPath: .spec.storage
+    - jsonPath: .status.config.storage
       name: Storage
       priority: 1
       type: string
-    - jsonPath: .spec.replicas
+    - jsonPath: .status.config.replicas
       name: Replicas
       priority: 1
       type: integer
@@ -128,7 +128,7 @@ spec:
                 type: boolean
               allowDirect:
                 default: false
-                description: Enables direct get requests, which can return stale data.
+                description: Enables direct get requests.
                 type: boolean
               allowMsgCounter:
                 default: false
@@ -208,16 +208,18 @@ spec:
                 type: string
               deletionPolicy:
                 description: |-
-                  Delete or Retain the stream or consumer when this resource is deleted. Defaults to the chart value
-                  defaults.deletionPolicy, but a consumer without it stays with a retained stream. preventDelete forces Retain.
+                  Retain or Delete the stream or consumer when this resource is deleted. Defaults to the chart value
+                  defaults.deletionPolicy, which is Retain. preventDelete forces Retain.
                 enum:
-                - Delete
                 - Retain
+                - Delete
                 nullable: true
                 type: string
               deletionProtection:
                 default: None
-                description: NonEmpty blocks deletion while a stream has messages or a consumer has pending messages.
+                description: |-
+                  NonEmpty blocks deletionPolicy Delete and updateStrategy Recreate while a stream has messages or a consumer has
+                  pending messages.
                 enum:
                 - None
                 - NonEmpty
@@ -310,8 +312,7 @@ spec:
                   type: string
                 description: |-
                   Custom metadata. Keys that start with myelin.dev/ or _nats. are reserved, except myelin.dev/intended-problems,
-                  and myelin.dev/direct-gets: with
-                  the value replicas, followers answer direct gets too.
+                  myelin.dev/accepted-loss and myelin.dev/direct-gets: with the value replicas, followers answer direct gets too.
                 type: object
               mirror:
                 description: Stream to mirror.
@@ -421,10 +422,12 @@ spec:
                 nullable: true
                 type: string
               replicas:
-                default: 1
-                description: Number of replicas, from 1 to 5. Can be changed in place.
+                description: |-
+                  Number of replicas, from 1 to 5. Can be changed in place. If omitted, a new stream gets one for each server, up to
+                  three, and an existing one keeps its number.
                 format: int64
                 minimum: 1.0
+                nullable: true
                 type: integer
               republish:
                 description: Republishes stored messages to another subject.
@@ -451,14 +454,14 @@ spec:
                 - message: write a duration with the units ns, us, ms, s, m, h, d or w, such as 30s, 1h30m or 7d
                   rule: self.matches(r'^$|^[+-]?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h|d|w))+)$')
               retention:
-                default: limits
                 description: |-
                   When messages are removed: limits (only by limits), interest (once all consumers have acknowledged) or
-                  workqueue (once acknowledged).
+                  workqueue (once acknowledged). If omitted, a new stream has limits, and an existing one keeps its policy.
                 enum:
                 - limits
                 - interest
                 - workqueue
+                nullable: true
                 type: string
               sealed:
                 default: false
@@ -522,13 +525,11 @@ spec:
                   type: object
                 type: array
               storage:
-                default: memory
-                description: |-
-                  Storage type: file or memory. The default is memory, as in NACK; use file for messages that must
-                  survive restarts.
+                description: 'Storage type: file or memory. If omitted, a new stream or bucket is in files, and an existing one keeps its type.'
                 enum:
                 - file
                 - memory
+                nullable: true
                 type: string
               subjectDeleteMarkerTtl:
                 default: ''
@@ -682,6 +683,33 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              config:
+                description: The server's values of the settings that the spec can omit.
+                nullable: true
+                properties:
+                  ackPolicy:
+                    description: Ack policy of a consumer.
+                    nullable: true
+                    type: string
+                  history:
+                    description: Number of revisions per key of a key-value bucket.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  replicas:
+                    description: Number of replicas of a stream or bucket.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  retention:
+                    description: Retention policy of a stream.
+                    nullable: true
+                    type: string
+                  storage:
+                    description: Storage type of a stream or bucket.
+                    nullable: true
+                    type: string
+                type: object
               created:
                 description: Creation time on the server.
                 format: date-time
@@ -742,6 +770,36 @@ spec:
                     description: Why the change is needed, or why it is not applied.
                     type: string
                 type: object
+              retained:
+                description: Up to 100 consumers of the stream whose resources were deleted.
+                items:
+                  description: A stream or consumer whose resource was deleted.
+                  properties:
+                    account:
+                      description: Name of its account, if the operator knows it.
+                      type: string
+                    command:
+                      default: ''
+                      description: The command that removes it.
+                      type: string
+                    consumer:
+                      description: Name of the consumer. Absent for a stream.
+                      type: string
+                    effect:
+                      default: ''
+                      description: What it holds or blocks.
+                      type: string
+                    messages:
+                      default: 0
+                      description: Number of messages that the stream stores, or that the consumer has not finished.
+                      format: int64
+                      type: integer
+                    stream:
+                      default: ''
+                      description: Name of the stream.
+                      type: string
+                  type: object
+                type: array
               server:
                 description: The server that the operator is connected to.
                 nullable: true

@@ -61,16 +61,6 @@
 - apiGroups:
   - jetstream.nats.io
   resources:
-  - consumers
-  - keyvalues
-  - objectstores
-  - streams
-  verbs:
-  - create
-  - delete
-- apiGroups:
-  - jetstream.nats.io
-  resources:
   - accounts/status
   - consumers/status
   - keyvalues/status
@@ -158,6 +148,7 @@
   - create
   - delete
   - get
+  - list
   - patch
 - apiGroups:
   - cert-manager.io

@@ -36,6 +36,9 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .status.conditions[?(@.type=="Ready")].message
+      name: Message
+      type: string
     name: v1beta2
     schema:
       openAPIV3Schema:
@@ -348,6 +351,36 @@ spec:
                     description: Why the change is needed, or why it is not applied.
                     type: string
                 type: object
+              retained:
+                description: Up to 100 streams of the account whose resources were deleted.
+                items:
+                  description: A stream or consumer whose resource was deleted.
+                  properties:
+                    account:
+                      description: Name of its account, if the operator knows it.
+                      type: string
+                    command:
+                      default: ''
+                      description: The command that removes it.
+                      type: string
+                    consumer:
+                      description: Name of the consumer. Absent for a stream.
+                      type: string
+                    effect:
+                      default: ''
+                      description: What it holds or blocks.
+                      type: string
+                    messages:
+                      default: 0
+                      description: Number of messages that the stream stores, or that the consumer has not finished.
+                      format: int64
+                      type: integer
+                    stream:
+                      default: ''
+                      description: Name of the stream.
+                      type: string
+                  type: object
+                type: array
               server:
                 description: The server that the operator is connected to.
                 nullable: true
