@@ -81,8 +81,8 @@ fn each_value_is_carried_over_or_noted() {
             "config.merge.http_port",
             "config.merge.server_tags",
             "config.merge.mqtt",
-            "config.jetstream.memoryStore.maxSize",
             "service.ports.nats",
+            "config.jetstream.memoryStore.maxSize",
             "service.patch",
             "extraResources",
         ]

@@ -440,6 +440,19 @@ spec:
       protocol: TCP
     - port: websocket
       protocol: TCP
+  - from:
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: prod
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: myelin-system
+      podSelector:
+        matchLabels:
+          app.kubernetes.io/name: myelin-operator
+    ports:
+    - port: monitor
+      protocol: TCP
   podSelector:
     matchLabels:
       app.kubernetes.io/component: server

@@ -507,6 +507,19 @@ spec:
   - from:
     - namespaceSelector:
         matchLabels:
+          kubernetes.io/metadata.name: prod
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: myelin-system
+      podSelector:
+        matchLabels:
+          app.kubernetes.io/name: myelin-operator
+    ports:
+    - port: monitor
+      protocol: TCP
+  - from:
+    - namespaceSelector:
+        matchLabels:
           kubernetes.io/metadata.name: far
       podSelector:
         matchLabels:

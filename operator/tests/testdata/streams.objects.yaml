@@ -315,3 +315,58 @@ spec:
       app.kubernetes.io/instance: store
       app.kubernetes.io/name: nats
   unhealthyPodEvictionPolicy: AlwaysAllow
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: store
+    app.kubernetes.io/managed-by: myelin-operator
+    app.kubernetes.io/name: nats
+    myelin.dev/cluster: store
+  name: store
+  namespace: prod
+  ownerReferences:
+  - apiVersion: myelin.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: NatsCluster
+    name: store
+    uid: uid-1
+spec:
+  ingress:
+  - ports:
+    - port: client
+      protocol: TCP
+    - port: cluster
+      protocol: TCP
+    - endPort: 8221
+      port: 1
+      protocol: TCP
+    - endPort: 65535
+      port: 8223
+      protocol: TCP
+    - endPort: 65535
+      port: 1
+      protocol: UDP
+  - from:
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: prod
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: myelin-system
+      podSelector:
+        matchLabels:
+          app.kubernetes.io/name: myelin-operator
+    ports:
+    - port: monitor
+      protocol: TCP
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/component: server
+      app.kubernetes.io/instance: store
+      app.kubernetes.io/name: nats
+  policyTypes:
+  - Ingress

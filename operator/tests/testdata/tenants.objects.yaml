@@ -385,6 +385,15 @@ spec:
   - from:
     - namespaceSelector:
         matchLabels:
+          kubernetes.io/metadata.name: prod
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: myelin-system
+      podSelector:
+        matchLabels:
+          app.kubernetes.io/name: myelin-operator
+    - namespaceSelector:
+        matchLabels:
           team: monitoring
     ports:
     - port: monitor
