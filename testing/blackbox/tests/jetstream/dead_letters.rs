@@ -598,15 +598,16 @@ async fn a_stream_behind_a_leafnode_confirms_a_dead_letter() {
 async fn nats_server_stores_no_dead_letter_and_the_job_stays() {
     let Some(reference) = crate::reference() else { return };
     let ([hub, _leaf], mut js) = queue_on_a_leafnode(&reference).await;
-    let mut holder = JetStream::connect(&hub).await;
+    let (mut holder, mut watcher) = (JetStream::connect(&hub).await, testkit::Client::ready(&hub).await);
     with_graveyard(&mut holder).await;
+    watcher.subscribe("dead.work", "1").await;
+    watcher.flush().await;
     js.publish("work.a", "job").await;
     let job = fetch_one(&mut js).await;
     confirm(&mut js, &job, "+TERM").await;
-    js.until("CONSUMER.INFO.WORK.w", "the refusal shows", |info| {
-        info["dead_letters"]["last_error"].to_string().contains("cannot confirm that it keeps dead letters")
-    })
-    .await;
+    // nats-server does not answer a message with such a reply subject, but it has handled one before the next.
+    watcher.message().await;
+    watcher.message().await;
     assert_eq!((messages(&mut js, "WORK").await, messages(&mut holder, "DEAD").await), (1, 0));
 
     holder.ok("STREAM.DELETE.DEAD", Value::Null).await;

@@ -647,7 +647,8 @@ fn a_retention_that_keeps_failing_backs_off_and_stays_reported() {
         assert!(info(&mut bed)["errors"].to_string().contains("is in an archive tier"));
     }
     let requests = backups.store.lock().requests() - before;
-    assert!(requests <= 6, "{requests}");
+    // Two attempts, each of which lists the claims first, and two listings of those for the info.
+    assert!(requests <= 6 + 2 + 2, "{requests}");
     backups.store.lock().contents.archived.lock().clear();
     assert!(bed.run_until(12 * INTERVAL, |bed| info(bed)["errors"].is_null()));
 }

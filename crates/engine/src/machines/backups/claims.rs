@@ -1,6 +1,6 @@
 //! Keeps the cluster out of a directory in which a copy of its stores writes. See [`backup::Claim`].
 //!
-//! Every server checks the claims before it writes or deletes, and then asks the meta leader for a new claim. A meta
+//! Every server checks the claims before it writes or deletes. A writer asks the meta leader for a new claim. A meta
 //! leader that finds another writer's claim leaves the directory to that writer, and moves the cluster to a new one.
 //! Backups thus need no meta quorum, and two writers share a directory for about one [`period`] at most.
 
@@ -48,8 +48,17 @@ fn request_renewal(cx: &Context) {
     }
 }
 
-/// Fails unless the server may write and delete in the directory. The meta leader then makes a new claim.
-pub(super) async fn before_change(cx: &Context) -> Result<(), Error> {
+/// Fails unless the server may write to the directory. The meta leader then makes a new claim.
+pub(super) async fn before_write(cx: &Context) -> Result<(), Error> {
+    check(cx).await?;
+    if is_active(cx) {
+        request_renewal(cx);
+    }
+    Ok(())
+}
+
+/// Fails unless the directory is this cluster's, so that the server may delete there.
+pub(super) async fn check(cx: &Context) -> Result<(), Error> {
     if !is_active(cx) {
         return Ok(());
     }
@@ -60,8 +69,8 @@ pub(super) async fn before_change(cx: &Context) -> Result<(), Error> {
         return Err(Error::Unclaimed(reason.to_owned()));
     }
     let listed = list(cx).await?;
-    request_renewal(cx);
     if is_contested(cx, &listed) {
+        request_renewal(cx);
         // This server's catalogue may lag, or the meta leader may be about to move the backup.
         cx.sleep(cx.scan_period()).await;
     }
@@ -96,6 +105,8 @@ async fn list(cx: &Context) -> Result<Rc<[Claim]>, Error> {
 pub(super) struct Claimant {
     wants_renewal: Cell<bool>,
     wants_check: Cell<bool>,
+    /// The monotonic time before which no further check is made on request.
+    next_check: Cell<Duration>,
     waker: AtomicWaker,
     problem: RefCell<Option<String>>,
 }
@@ -107,9 +118,13 @@ impl Claimant {
     }
 
     /// Looks for another writer, which an idle cluster would not notice otherwise.
-    pub(super) fn request_check(&self) {
-        self.wants_check.set(true);
-        self.waker.wake();
+    pub(super) fn request_check(&self, cx: &Context) {
+        let now = cx.now().monotonic;
+        if self.next_check.get() <= now {
+            self.next_check.set(now + cx.prune_period());
+            self.wants_check.set(true);
+            self.waker.wake();
+        }
     }
 
     pub(super) fn problem(&self) -> Option<String> {

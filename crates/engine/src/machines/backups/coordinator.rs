@@ -143,7 +143,7 @@ impl Coordinator {
     pub(super) fn handle(&self, request: BackupRequest) {
         match request {
             BackupRequest::Info(respond) => {
-                self.claimant.request_check();
+                self.claimant.request_check(&self.cx);
                 let surveys = Rc::clone(&self.surveys);
                 self.answer(respond, Ok(async move { surveys.info().await }));
             }

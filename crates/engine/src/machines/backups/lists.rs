@@ -159,7 +159,7 @@ impl Lists {
         time: Timestamp,
         streams: Vec<StreamId>,
     ) -> Result<(), Error> {
-        claims::before_change(&self.cx).await?;
+        claims::before_write(&self.cx).await?;
         // A failed request may still take effect.
         (newest.serial, newest.streams) = (newest.serial + 1, None);
         newest
@@ -192,7 +192,7 @@ impl Lists {
             self.sweep_at.set(None);
             let current =
                 self.current_streams().iter().map(|own| StreamDir::new(cx.cluster.id, own)).collect();
-            let result = match claims::before_change(cx).await {
+            let result = match claims::check(cx).await {
                 Ok(()) => backup::sweep(&cx.cluster, &current, now, cx.settings.retention).await,
                 Err(error) => Err(error),
             };

@@ -122,7 +122,7 @@ impl Worker {
             return Ok(());
         }
         // A bucket that has failed may come back empty.
-        claims::before_change(cx).await.inspect_err(|_| self.check_at = Duration::ZERO)?;
+        claims::before_write(cx).await.inspect_err(|_| self.check_at = Duration::ZERO)?;
         let capture = capture(cx, &self.entry, self.tenure, history.begin_capture()).await?;
         let (index, time) = (capture.index, capture.time);
         // A capture keeps deleted messages on disk, so it is renewed often while space is short.
@@ -214,7 +214,7 @@ impl Worker {
         else {
             return Ok(());
         };
-        claims::before_change(cx).await?;
+        claims::check(cx).await?;
         let policy = cx.policy().await?;
         let next =
             backup::prune(&cx.cluster.repository, history.dir(), &policy, history.unfinished()).await?;

@@ -89,9 +89,9 @@ fn an_idle_original_whose_directory_a_clone_has_taken_restores_only_its_own_mess
         let mut clone = start_clone(&backups, &live, copies, &Vec::from_iter(0..size));
         add(&mut clone, "test");
         let id = directory(&mut clone);
-        live.run_for(clone.now() - live.now());
         let refusal = restored(&mut live, None).unwrap_err();
         assert!(refusal.contains("another writer has claimed"), "{refusal}");
+        live.run_for(clone.now() - live.now());
         add(&mut live, "live");
         let moved = directory(&mut live);
         assert!(moved != id && moved.as_str().unwrap()[..8] == id.as_str().unwrap()[..8], "{moved} {id}");
