@@ -1,5 +1,6 @@
 //! Killed, paused, partitioned and restarted servers whose stores stay intact.
 
+use serde_json::json;
 use testkit::Signal;
 use testkit::workload::{REGISTER, STREAMS};
 
@@ -58,6 +59,9 @@ async fn a_follower_is_partitioned_with_its_clients_while_leaders_step_down() {
     cluster[follower].await_json("/routez", "it has no routes", |routez| routez["num_routes"] == 0).await;
     for successor in [other, leader] {
         cluster.move_leader(REGISTER, successor).await;
+        // This request waits seconds for a leader, during which the follower's clients keep reading.
+        let get = json!({"last_by_subj": "REGISTER.key"});
+        cluster.try_api(follower, "STREAM.MSG.GET.REGISTER", &get).await.unwrap_err();
         load.await_progress().await;
     }
     cluster.heal();
