@@ -6,8 +6,8 @@ use crd::annotation;
 use kube::runtime::events::EventType;
 use serde_json::{Value, json};
 
-use super::Outcome;
 use super::changes::Change;
+use super::{Outcome, upgrade};
 use crate::cluster::observed::Observed;
 use crate::cluster::storage::losses;
 use crate::context::Context;
@@ -99,7 +99,9 @@ fn pod_of<'a>(observed: &Observed<'_>, server: &'a str) -> &'a str {
 /// Lets unreplicated streams continue whose PVC was deleted. The meta leader refuses if the missing store has run since
 /// the present PVC was created, because that volume may then only be unmounted.
 pub(super) async fn give_up_deleted_volumes(context: &Context, observed: &Observed<'_>) -> Result<(), Error> {
-    if observed.raft.as_ref().is_none_or(|health| health.meta.leaderless_streams.is_empty()) {
+    let is_supported = upgrade::status(&observed.live.servers)
+        .is_some_and(|it| it.supported_version >= system::RESCUE_STORE_VERSION);
+    if !is_supported || observed.raft.as_ref().is_none_or(|health| health.meta.leader.is_none()) {
         return Ok(());
     }
     for server in &observed.live.servers {
