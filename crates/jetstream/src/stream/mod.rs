@@ -48,6 +48,7 @@ pub use input::Incoming;
 use leader::{Leader, SourceIds};
 pub use leader::{Publish, check_deletable, check_purgeable, publish_error};
 use read::direct::PendingGets;
+pub use role::refuse_gets;
 use state::ReplicatedState;
 pub use state::{ContentDigest, OpenError};
 use transfer::Transfer;

@@ -133,11 +133,6 @@ impl Stream {
         }
     }
 
-    /// Ends the unfinished gets of a leader that could not confirm its leadership.
-    pub fn refuse_gets(&mut self, effects: &mut Effects) {
-        self.gets.refuse(effects, &ErrorCode::CLUSTER_NOT_LEADER.into());
-    }
-
     /// Ends waiting pull requests because the server is shutting down.
     pub fn take_leave(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
         let mut ctx = self.context(outside, effects);
@@ -162,4 +157,9 @@ impl Stream {
         }
         self.close(outside, effects);
     }
+}
+
+/// Ends the unfinished gets of a leader that could not confirm its leadership.
+pub fn refuse_gets(stream: &mut Stream, effects: &mut Effects) {
+    stream.gets.refuse(effects, &ErrorCode::CLUSTER_NOT_LEADER.into());
 }

@@ -8,6 +8,7 @@
 
 use api::error::jetstream::ErrorCode;
 use jetstream::effect::Effect;
+use jetstream::stream::refuse_gets;
 
 use super::Clients;
 use super::read_barriers::ReadBarriers;
@@ -59,7 +60,7 @@ impl Clients {
         if self.gets.awaited.take().is_none() {
             return;
         }
-        local.stream.refuse_gets(&mut local.effects);
+        refuse_gets(&mut local.stream, &mut local.effects);
         let held = std::iter::from_fn(|| self.gets.answers.release(u64::MAX));
         for effect in held.chain(std::mem::take(&mut local.effects.queue)) {
             if let Effect::GetAnswer(answer) = effect {
