@@ -115,16 +115,27 @@ pub async fn stream<K: Asset>(
     if plan.adopts {
         reconciler.state.context.owners.note_change();
     }
+    Ok(logged(reconciler, target, &plan, spec_changed))
+}
+
+/// Logs a step that was applied, and returns its decision.
+fn logged<K: Asset, C>(
+    reconciler: &Reconciler<'_, K>,
+    target: &Target,
+    plan: &Plan<C>,
+    spec_changed: bool,
+) -> Decision {
     tracing::info!(
         kind = K::KIND,
         namespace = reconciler.key.namespace,
         name = reconciler.key.name,
-        stream = name,
+        stream = target.stream.as_str(),
+        consumer = target.consumer.as_deref(),
         action = plan.action(),
         reason = plan.reason,
         "applied a change to the server"
     );
-    Ok(Decision::done(&plan, done(&plan, spec_changed)))
+    Decision::done(plan, done(plan, spec_changed))
 }
 
 /// Records the fields that the server did not set as requested, so that the update is not repeated forever.
@@ -203,17 +214,7 @@ pub async fn consumer<K: Asset>(
         reconciler.state.context.owners.note_change();
         reconciler.state.wake(reconciler.state.index.neighbours(&reconciler.key));
     }
-    tracing::info!(
-        kind = K::KIND,
-        namespace = reconciler.key.namespace,
-        name = reconciler.key.name,
-        stream,
-        consumer = name,
-        action = plan.action(),
-        reason = plan.reason,
-        "applied a change to the server"
-    );
-    Ok(Decision::done(&plan, done(&plan, spec_changed)))
+    Ok(logged(reconciler, target, &plan, spec_changed))
 }
 
 /// The body of an update. `present` has all fields on the server, and `observed` those that the operator knows.

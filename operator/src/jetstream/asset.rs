@@ -501,7 +501,7 @@ mod tests {
     use super::*;
 
     /// Whether a status is unchanged after a round trip and the same observation.
-    fn rests<S: Status + std::fmt::Debug>(target: &Target, found: &Found) {
+    fn rests<S: Status + fmt::Debug>(target: &Target, found: &Found) {
         let mut first = S::default();
         first.observe(target, Some(found));
         assert!(first.existed());

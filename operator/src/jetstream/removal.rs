@@ -41,6 +41,12 @@ enum End {
     Waits(Problem),
 }
 
+impl End {
+    fn deleted(note: String) -> Self {
+        Self::Released(EventType::Normal, "Deleted", note)
+    }
+}
+
 /// Reconciles a resource that is being deleted.
 ///
 /// # Errors
@@ -94,7 +100,7 @@ async fn release<K: Asset>(
 /// Plans and applies the deletion.
 async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
     let Some(target) = reconciler.object.target() else {
-        return Ok(End::Released(EventType::Normal, "Deleted", "it never had a valid name".to_owned()));
+        return Ok(End::deleted("it never had a valid name".to_owned()));
     };
     let (shared, timeout, missing) = connect(reconciler, &target).await?;
     let js = shared.js(timeout, &reconciler.state.context.metrics);
@@ -133,9 +139,7 @@ async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
         target.confirm_empty(&js).await?;
     }
     match removal {
-        Removal::Gone => {
-            Ok(End::Released(EventType::Normal, "Deleted", format!("{target} no longer exists")))
-        }
+        Removal::Gone => Ok(End::deleted(format!("{target} no longer exists"))),
         Removal::Foreign(other) => {
             let text = format!("{target} was not deleted, because it belongs to {other}");
             Ok(End::Released(EventType::Warning, "Retained", text))
@@ -156,7 +160,7 @@ async fn end<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<End, Problem> {
                 Some(name) => js.delete_consumer(&target.stream, name).await?,
             }
             match target.fetch(&js).await? {
-                None => Ok(End::Released(EventType::Normal, "Deleted", format!("{target} was deleted"))),
+                None => Ok(End::deleted(format!("{target} was deleted"))),
                 Some(_) => {
                     Ok(End::Waits(Problem::transient(Reason::NatsError, format!("{target} still exists"))))
                 }
