@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 use super::changes::Change;
 use super::{Outcome, upgrade};
 use crate::cluster::observed::Observed;
-use crate::cluster::storage::losses;
 use crate::context::Context;
 use crate::error::Error;
 use crate::events;
+use crate::live::pvc::Pvc;
 use crate::nats::client::{self, Target};
 use crate::nats::system;
 
@@ -115,7 +115,7 @@ pub(super) async fn give_up_deleted_volumes(context: &Context, observed: &Observ
         let Some(target) = target(observed, &server.name) else { continue };
         // Only the status can tell that a restored snapshot is on a new PVC.
         let volume_created =
-            (!losses::is_replaced(observed, claim)).then(|| Time::from_unix_nanos(created.as_nanosecond()));
+            (!is_replaced(observed, claim)).then(|| Time::from_unix_nanos(created.as_nanosecond()));
         let request = json!(ServerRescue { server: server.name.clone(), volume_created });
         context.writer.checkpoint()?;
         if let Err(error) = system::administer(&target, system::RESCUE_STORE, &request).await {
@@ -124,6 +124,13 @@ pub(super) async fn give_up_deleted_volumes(context: &Context, observed: &Observ
         }
     }
     Ok(())
+}
+
+/// Whether the status records unreplicated streams on an earlier PVC of this name.
+fn is_replaced(observed: &Observed<'_>, claim: &Pvc) -> bool {
+    let mut volumes = observed.cluster.status.iter().flat_map(|status| &status.volumes);
+    let record = volumes.find(|it| it.claim == claim.name).and_then(|it| it.unreplicated.as_ref());
+    record.zip(claim.created).is_some_and(|(record, created)| record.claim_created.0 != created)
 }
 
 /// Lowers the meta group's quorum to the surviving servers, if the user authorized that for this outage.

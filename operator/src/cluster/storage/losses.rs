@@ -37,14 +37,6 @@ pub fn assess(observed: &Observed<'_>) -> (Vec<Volume>, Option<Finding>) {
     (volumes, finding)
 }
 
-/// Whether the status records unreplicated streams on an earlier PVC of this name.
-#[must_use]
-pub fn is_replaced(observed: &Observed<'_>, claim: &Pvc) -> bool {
-    let mut volumes = observed.cluster.status.iter().flat_map(|status| &status.volumes);
-    let record = volumes.find(|it| it.claim == claim.name).and_then(|it| it.unreplicated.as_ref());
-    record.zip(claim.created).is_some_and(|(record, created)| record.claim_created.0 != created)
-}
-
 /// The volumes, and a description of each new loss.
 fn volumes(old: &[Volume], claims: &[Pvc], servers: &[Server], replicas: i32) -> (Vec<Volume>, Vec<String>) {
     let (mut volumes, mut losses) = (Vec::new(), Vec::new());

@@ -109,9 +109,7 @@ pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
         Stage::Created { name }
         | Stage::Updated { name, .. }
         | Stage::Restored { name }
-        | Stage::ListItem { name, .. } => {
-            return to_stream(name);
-        }
+        | Stage::ListItem { name, .. } => return to_stream(name),
         Stage::DeadLetters(batch) => return to_stream(batch.next_stream()),
         Stage::Deleted { remaining, .. } => return to_remaining(&view, remaining),
         Stage::RemovalProposed(node) => return for_removal(&view, *node, false),
@@ -121,9 +119,8 @@ pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
     }
     match *itinerary.path.split('.').collect::<Vec<_>>() {
         ["META", "RESCUE"] if account.is_system && itinerary.hops == 0 => to_best_catalogue(&view),
-        ["ACCOUNT", ..] | ["META", "LEADER", _] | ["SERVER", "REMOVE" | "EVACUATE" | "RESCUE"] => {
-            to_meta(Route::Here)
-        }
+        ["ACCOUNT", ..] | ["META", "LEADER", _] => to_meta(Route::Here),
+        ["SERVER", "REMOVE" | "EVACUATE" | "RESCUE"] => to_meta(Route::Here),
         ["BACKUP", _] | ["META", "UPGRADE", _] if account.is_system => to_meta(Route::Here),
         _ if account.is_system => Route::Here,
         ["INFO"] | ["STREAM", "NAMES" | "LIST"] => current_catalogue(),
