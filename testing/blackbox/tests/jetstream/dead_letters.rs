@@ -616,3 +616,22 @@ async fn nats_server_stores_no_dead_letter_and_the_job_stays() {
     holder.stream(json!({"name": "ARCHIVE", "sources": [source]})).await;
     holder.until("STREAM.INFO.ARCHIVE", "it has the letter", |info| info["state"]["messages"] == 1).await;
 }
+
+#[tokio::test]
+async fn a_confirmation_crosses_a_service_import_after_other_answers() {
+    let server = Server::start(&testkit::Target::myelin(), &format!("{CONFIG}\n{IMPORTING_ACCOUNTS}")).await;
+    let mut js = JetStream::user(&server, "a", "p").await;
+    create_queue(&mut js).await;
+    let mut answering = testkit::Client::user(&server, "b", "p").await;
+    answering.subscribe("dead.work", "1").await;
+    answering.flush().await;
+    js.publish("work.a", "job").await;
+    let job = fetch_one(&mut js).await;
+    confirm(&mut js, &job, "+TERM").await;
+    let reply = answering.message().await.reply.unwrap();
+    for body in ["", "{}", r#"{"stream":"DEAD","seq":1,"kept":true}"#] {
+        answering.publish(&reply, body).await;
+    }
+    answering.flush().await;
+    until_letters(&mut js, 1, 0).await;
+}

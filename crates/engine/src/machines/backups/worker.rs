@@ -9,8 +9,9 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::Storage;
 use backup::{Capture, Epoch, Error, History, Outcome, Previous, Upload};
 use jetstream::stream::transfer;
+use multiraft::GroupId;
 use store::Timestamp;
-use store::stream::Error as StoreError;
+use store::stream::{Damage, Error as StoreError};
 
 use super::claims;
 use super::context::{Context, stream_id};
@@ -157,12 +158,7 @@ impl Worker {
                 self.saved_index = Some(index);
             }
             Ok(Outcome::Paused) | Err(Error::Store(StoreError::Cancelled)) => return Err(Incomplete::Paused),
-            Err(Error::Store(StoreError::Damaged(damage))) => {
-                // The store then fetches the messages from a replica, or gives them up if it has none.
-                let error = Incomplete::from(Error::Store(StoreError::Damaged(damage.clone())));
-                on_leader(shared, group, |stream, _| transfer::report_damage(stream, damage)).await;
-                return Err(error);
-            }
+            Err(Error::Store(StoreError::Damaged(damage))) => return Err(report(cx, group, damage).await),
             Err(error @ Error::PossibleLoss(_)) => {
                 self.history = None;
                 return Err(error.into());
@@ -221,6 +217,13 @@ impl Worker {
         self.prune_at = next.map(|at| at.max(now.saturating_add(cx.prune_period())));
         Ok(())
     }
+}
+
+/// Tells the store of damage. It then fetches the messages from a replica, or gives them up if it has none.
+async fn report(cx: &Context, group: GroupId, damage: Damage) -> Incomplete {
+    let error = Incomplete::from(Error::Store(StoreError::Damaged(damage.clone())));
+    on_leader(&cx.shared, group, |stream, _| transfer::report_damage(stream, damage)).await;
+    error
 }
 
 /// Pins the stream's state, once its quorum has confirmed that this tenure lasts.

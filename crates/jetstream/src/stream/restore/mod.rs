@@ -424,10 +424,8 @@ impl Restore {
                 stream.state.dead_letters.hold(&*stream.state.store, &stream.state.rules, id, sequence)?;
             }
             let listed = self.extras.schedules.as_ref();
-            if known.schedule.is_some()
-                && stream.state.facts.config.allow_msg_schedules
-                && listed.is_none_or(|listed| listed.contains_key(&sequence))
-            {
+            let is_active = listed.is_none_or(|listed| listed.contains_key(&sequence));
+            if known.schedule.is_some() && stream.state.facts.config.allow_msg_schedules && is_active {
                 stream.state.schedules.insert(subject, sequence, headers, timestamp);
                 if outside.cluster_version().allows(Feature::KeptSchedules) {
                     stream.state.keep_schedules();
