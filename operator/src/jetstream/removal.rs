@@ -70,24 +70,15 @@ pub async fn run<K: Asset>(reconciler: &Reconciler<'_, K>) -> Result<Action, Err
             Err(problem) => give_up(reconciler, problem).await?,
         }
     };
-    match end {
-        End::Released(type_, reason, note) => release(reconciler, type_, reason, note).await,
+    let (type_, reason, note) = match end {
+        End::Released(type_, reason, note) => (type_, reason, note),
         End::Waits(problem) => {
             let in_the_way =
                 problem.is_unreachable() || problem.stalled_reason().is_some_and(|r| r != Reason::Protected);
             let hint = "; set deletionPolicy Retain to delete the resource without changing the server";
-            wait(reconciler, &if in_the_way { problem.and(hint) } else { problem }).await
+            return wait(reconciler, &if in_the_way { problem.and(hint) } else { problem }).await;
         }
-    }
-}
-
-/// Removes the finalizer, and publishes an event.
-async fn release<K: Asset>(
-    reconciler: &Reconciler<'_, K>,
-    type_: EventType,
-    reason: &'static str,
-    note: String,
-) -> Result<Action, Error> {
+    };
     let writer = &reconciler.state.context.writer;
     writer.set_finalizer_of(reconciler.object, K::FINALIZER, FIELD_MANAGER, false).await?;
     tracing::info!(object = label(&reconciler.key), reason, note, "removed the finalizer");
