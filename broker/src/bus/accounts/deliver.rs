@@ -185,14 +185,20 @@ impl<'c, 'd> Crossing<'c, 'd> {
             trace => deliver_untraced(&mut there, (&plan, request_source(origin)), &hop, trace.is_some()),
         };
         if !is_delivered && let Some(reply) = &opened {
-            exporter.responses.forget(reply);
-            if latency::is_tracked(reply)
-                && let Some(report) = bus.latency.requests.undelivered(bus, &exporter, reply)
-            {
-                self.dispatch.publish(&report);
-            }
+            self.abandon(&exporter, reply);
         }
         is_delivered
+    }
+
+    /// Closes the reply subject of a request that had no receiver, and ends its latency measurement.
+    fn abandon(&mut self, exporter: &Account, reply: &[u8]) {
+        let bus = self.dispatch.bus;
+        exporter.responses.forget(reply);
+        if latency::is_tracked(reply)
+            && let Some(report) = bus.latency.requests.undelivered(bus, exporter, reply)
+        {
+            self.dispatch.publish(&report);
+        }
     }
 
     /// Whether the first import of the chain shares client details, and the client info for the service.
