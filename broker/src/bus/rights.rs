@@ -5,6 +5,7 @@
 //! and the stream refuses it. An import is a sender too, whose rights are the subjects that it imports.
 
 use api::jetstream::publish_scope::PublishScope;
+use jetstream::dead_letter::without_conditions;
 use protocol::peer::{ack_reply, server_reply};
 use routing::imports::{Import, ServiceImport};
 use routing::permission::{PatternList, Permissions, Rules};
@@ -100,7 +101,7 @@ impl Restricted<'_> {
 pub enum Confined {
     /// Its headers are within the sender's rights.
     Unchanged,
-    /// It continues with this payload, which has a scope.
+    /// It continues with this payload, whose headers are changed.
     Scoped {
         /// Headers and body.
         payload: Vec<u8>,
@@ -234,7 +235,12 @@ pub(super) fn confine_stream<'a>(
     };
     let message = Message { reply: message.reply.filter(is_permitted), ..message };
     if !needs_scope(&message) {
-        return (message, Confined::Unchanged);
+        // No answer can come back through a stream import, so a dead letter is an ordinary message beyond it.
+        let copy = without_conditions(message.headers()).map(|headers| Confined::Scoped {
+            header_len: headers.len(),
+            payload: [&headers, &message.payload[message.header_len..]].concat(),
+        });
+        return (message, copy.unwrap_or(Confined::Unchanged));
     }
     (message, confine_to(bus, &message, &importer.streams_from(exporter)))
 }

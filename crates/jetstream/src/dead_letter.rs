@@ -153,3 +153,12 @@ pub enum Refusal {
     /// The obstacle ends by itself while workers run.
     Wait(String),
 }
+
+/// The headers of a letter without its conditions, which are only for the stream that can confirm it. `None` for any
+/// other message.
+pub fn without_conditions(block: &[u8]) -> Option<Vec<u8>> {
+    codec::header::find(block, crate::durability::HEADER)?;
+    codec::header::without(block, |name| {
+        name == crate::durability::HEADER || name == crate::headers::EXPECTED_STREAM
+    })
+}

@@ -635,3 +635,23 @@ async fn a_confirmation_crosses_a_service_import_after_other_answers() {
     answering.flush().await;
     until_letters(&mut js, 1, 0).await;
 }
+
+#[tokio::test]
+async fn a_stream_that_imports_the_letters_stores_them_like_other_messages() {
+    let accounts = "accounts {
+        A { jetstream: on, users: [{user: a, password: p}], exports: [{stream: dead.work}] }
+        B { jetstream: on, users: [{user: b, password: p}], imports: [{stream: {account: A, subject: dead.work}}] } }";
+    let server = Server::start(&testkit::Target::myelin(), &format!("{CONFIG}\n{accounts}")).await;
+    let (mut js, mut audit) =
+        (JetStream::user(&server, "a", "p").await, JetStream::user(&server, "b", "p").await);
+    audit.stream(json!({"name": "AUDIT", "subjects": ["dead.>"], "storage": "memory", "max_msgs": 1})).await;
+    create_queue(&mut js).await;
+    with_graveyard(&mut js).await;
+    for _ in 0..2 {
+        js.publish("work.a", "job").await;
+        let job = fetch_one(&mut js).await;
+        confirm(&mut js, &job, "+TERM").await;
+    }
+    until_letters(&mut js, 2, 0).await;
+    audit.until("STREAM.INFO.AUDIT", "it has stored both", |info| info["state"]["last_seq"] == 2).await;
+}

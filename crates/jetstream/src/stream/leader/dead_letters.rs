@@ -2,24 +2,21 @@
 //!
 //! The answer ends a job, so it is sent even with `no_ack`.
 
-use codec::header::Builder;
-
 use super::message::{Publish, PublishRequest};
 use super::proposer::Proposer;
 use super::pub_ack::{Ack, DetailedAck};
 use super::validate::{self, Rejection};
-use crate::durability;
-use crate::headers::{self, Known};
+use crate::dead_letter::without_conditions;
+use crate::headers::Known;
 use crate::stream::context::Context;
 
 /// Proposes or refuses a dead letter whose job has this durability. Returns false if it must wait.
 #[cold]
 pub(super) fn try_store(ctx: &mut Context<'_>, proposer: &mut Proposer, sent: &Publish, job: &[u8]) -> bool {
-    let is_stored = |name: &[u8]| name != durability::HEADER && name != headers::EXPECTED_STREAM;
     let letter = Publish {
         subject: ctx.state.rules.transformed(&sent.subject).unwrap_or_else(|| sent.subject.clone()),
         reply: None,
-        headers: Builder::filtered(&sent.headers, 0, is_stored).finish().into(),
+        headers: without_conditions(&sent.headers).map_or_else(|| sent.headers.clone(), Into::into),
         payload: sent.payload.clone(),
     };
     let (view, known) = (proposer.view(ctx), Known::parse(&letter.headers));
