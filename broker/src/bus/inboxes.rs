@@ -25,7 +25,7 @@ impl Bus {
         self.stream_subjects.get().is_some_and(|streams| streams.is_stored(account.name(), literal))
     }
 
-    /// Whether a message on the subject would reach no stream, and no subscription but the requester's own. Subscriptions
+    /// Whether a message on the subject would reach no stream, no mapping, and no subscription but the requester's own. Subscriptions
     /// that watch all traffic, such as `>`, do not count.
     pub(super) fn is_private(
         &self,
@@ -41,6 +41,7 @@ impl Bus {
         };
         !account.interest.has_match(literal, |other| !watches(&other.subject) && !is_own(other))
             && !self.is_stored(account, literal)
+            && !account.mappings().is_some_and(|all| all.covers(literal))
     }
 }
 

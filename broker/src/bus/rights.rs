@@ -275,7 +275,9 @@ fn is_from(service: &ServiceImport<Sink>, exporter: &Account) -> bool {
 /// response to a direct get, which must stay as it is.
 #[inline]
 pub(super) fn confine_response(bus: &Bus, message: &Message<'_>) -> Confined {
-    if !needs_scope(message) || codec::header::find(message.headers(), b"Nats-Stream").is_some() {
+    let is_copy =
+        || message.reply.is_none() && codec::header::find(message.headers(), b"Nats-Stream").is_some();
+    if !needs_scope(message) || is_copy() {
         return Confined::Unchanged;
     }
     confine_to(bus, message, &[])

@@ -56,6 +56,11 @@ impl Mappings {
         self.0.iter().map(|mapping| &*mapping.source)
     }
 
+    /// Whether a mapping is about this subject.
+    pub fn covers(&self, subject: &[u8]) -> bool {
+        self.0.iter().any(|mapping| subject::is_subset(subject, &mapping.source))
+    }
+
     /// Where a message published to `subject` goes: the first mapping that is about it decides.
     pub fn select(&self, subject: &[u8], random: &mut Random) -> Mapped {
         let found = self.0.iter().find(|mapping| subject::is_subset(subject, &mapping.source));

@@ -17,7 +17,8 @@ use super::message::Publish;
 use super::pub_ack::quoted;
 use crate::headers::{Known, ROLLUP, SCHEDULE_PREFIX};
 
-/// A republished message and the response to a direct get have this header.
+/// A republished message and the response to a direct get have this header, and no reply subject. A client that
+/// publishes such a message again gets an ack, so its other headers must count.
 const ORIGIN: &[u8] = b"Nats-Stream";
 
 /// A quick test for a scope or [`ORIGIN`].
@@ -32,7 +33,7 @@ pub(super) fn confine(config: &StreamConfig, publish: &mut Publish) -> Result<()
     }
     let is_delivery = publish.reply.as_deref().is_some_and(is_of_server);
     if is_delivery || FINDERS.iter().any(|finder| finder.find(&publish.headers).is_some()) {
-        return check(config, &mut publish.headers, is_delivery);
+        return check(config, publish, is_delivery);
     }
     Ok(())
 }
@@ -45,9 +46,10 @@ fn is_of_server(reply: &[u8]) -> bool {
 }
 
 #[cold]
-fn check(config: &StreamConfig, headers: &mut Bytes, is_delivery: bool) -> Result<(), ApiError> {
+fn check(config: &StreamConfig, publish: &mut Publish, is_delivery: bool) -> Result<(), ApiError> {
+    let Publish { headers, reply, .. } = publish;
     let scopes = PublishScope::read_all(headers);
-    let is_copy = is_delivery || header::find(headers, ORIGIN).is_some();
+    let is_copy = is_delivery || reply.is_none() && header::find(headers, ORIGIN).is_some();
     let rolls_up_all = rolls_up_all(headers);
     let is_dropped = |name: &[u8]| {
         let reaches = name.starts_with(SCHEDULE_PREFIX)

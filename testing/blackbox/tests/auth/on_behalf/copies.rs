@@ -138,3 +138,14 @@ async fn the_response_of_an_imported_service_rolls_nothing_up() {
     let stored = subjects(&mut root, "JOBS").await;
     assert_eq!((&stored["jobs.bolt.1"], &stored["jobs.acme.result"]), (&json!(1), &Value::Null));
 }
+
+#[tokio::test]
+async fn a_copy_that_a_client_publishes_again_keeps_its_conditions() {
+    let (_server, mut root) = start().await;
+    let guarded = [
+        ("Nats-Stream", "JOBS"),
+        ("Nats-Expected-Last-Subject-Sequence", "0"),
+        ("Nats-Expected-Last-Subject-Sequence-Subject", "jobs.bolt.*"),
+    ];
+    assert_eq!(root.publish_with("jobs.bolt.2", &guarded, "x").await["error"]["err_code"], 10071);
+}

@@ -9,7 +9,7 @@ use super::subjects;
 
 const USERS: &str = r#"accounts {
   $SYS { users: [{user: sys, password: sys}] }
-  A { jetstream: true, users: [
+  A { jetstream: true, mappings: {"alias.*": orders}, users: [
     {user: root, password: p}
     {user: shop, password: p, permissions: {publish: [orders, "$JS.API.CONSUMER.CREATE.ORDERS"]}}
     {user: boxed, password: p, permissions: {publish: orders, subscribe: "_INBOX_boxed.>"}}
@@ -45,6 +45,7 @@ async fn a_reply_subject_that_the_user_may_not_publish_to_must_be_its_inbox() {
         ("shop", "my.inbox", true),
         ("shop", &format!("{generated}.1"), true),
         ("shop", "commands.reboot", false),
+        ("shop", "alias.x", false),
         ("boxed", "_INBOX_boxed.a", true),
         ("boxed", "_INBOX.unheard", true),
         ("boxed", "_INBOX_other.a", false),
