@@ -126,3 +126,10 @@ pub async fn publish_for_pod(
     });
     publish(context, owner, &Event { secondary, ..event(type_, reason, "Rollout", note) }).await;
 }
+
+/// When an event last occurred.
+pub(crate) fn last_seen(event: &k8s_openapi::api::events::v1::Event) -> Option<Timestamp> {
+    let series = event.series.as_ref().map(|series| series.last_observed_time.0);
+    let first = event.event_time.as_ref().map(|time| time.0);
+    series.or(first).max(event.deprecated_last_timestamp.as_ref().map(|time| time.0))
+}

@@ -9,7 +9,7 @@ use kube::{Api, Client};
 use super::decide::{Cause, Decision};
 use super::plan::Limits;
 use super::target::Target;
-use crate::cluster::observed::rejection::last_seen;
+use crate::events::last_seen;
 use crate::sources::estimator::Size;
 
 /// Selects the pods that have not ended. Evicted ones stay listed until they are deleted, but their controller ignores

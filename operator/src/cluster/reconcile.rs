@@ -119,10 +119,8 @@ async fn advance(
     let (settings, refusals) = (&context.settings, &mut outcome.refusals);
     // An invalid spec must not keep a server out of the Services.
     serving::apply(context, observed, refusals).await?;
-    refusals.tolerate::<Secret, _>(
-        &observed.identity.operator(),
-        deletion::disown_secrets(context, observed).await,
-    )?;
+    let disowned = deletion::disown_secrets(context, observed).await;
+    refusals.tolerate::<Secret, _>(&observed.identity.operator(), disowned)?;
     validate::validate(&observed.cluster.spec)?;
     validate::validate_new(observed.cluster)?;
     let patches = expansion::plan(observed);
@@ -131,14 +129,7 @@ async fn advance(
     let certificates = certificates::plan(observed, &settings.cluster_domain);
     let ca_bundle = certificates::apply(context, observed, certificates, refusals).await?;
 
-    let mut material = Box::pin(material::gather(context, observed)).await?;
-    outcome.held_back = material.held_back.take();
-    let tenancy = tenancy::prepare(context, observed, &material.seeds).await?;
-    material.auth.accounts = tenancy.blocks();
-    material.auth.purgeable = tenancy.purgeable();
-    material.auth.lacks_store_rescue = upgrade::status(&observed.live.servers)
-        .is_some_and(|it| it.supported_version < system::RESCUE_STORE_VERSION);
-    material.check_remotes(observed)?;
+    let (material, tenancy) = Box::pin(inputs(context, observed, &mut outcome.held_back)).await?;
     let members = membership::plan(observed);
     let rebalancing = rebalance::plan(observed, &workload::image(observed.cluster, settings));
     let servers = members.routed_servers(observed);
@@ -184,6 +175,22 @@ async fn advance(
     // A step of a CA rotation must reach the servers' certificates and the clients' bundle before it ends.
     let is_published = !outcome.refusals.has::<Secret>() && !outcome.refusals.has::<ConfigMap>();
     ca::apply(context, observed, ca::plan(observed, &wanted.hash)?.filter(|_| is_published)).await
+}
+
+/// The Secrets and the tenants that go into the configuration.
+async fn inputs(
+    context: &Context,
+    observed: &mut Observed<'_>,
+    held_back: &mut Option<Error>,
+) -> Result<(material::Material, tenancy::plan::Plan), Error> {
+    let mut material = Box::pin(material::gather(context, observed)).await?;
+    *held_back = material.held_back.take();
+    let tenancy = tenancy::prepare(context, observed, &material.seeds).await?;
+    (material.auth.accounts, material.auth.purgeable) = (tenancy.blocks(), tenancy.purgeable());
+    material.auth.lacks_store_rescue = upgrade::status(&observed.live.servers)
+        .is_some_and(|it| it.supported_version < system::RESCUE_STORE_VERSION);
+    material.check_remotes(observed)?;
+    Ok((material, tenancy))
 }
 
 /// Replaces at most one pod, because of its PVC or for a rollout. Returns whether it did.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crd::NatsClusterStatus;
+use crd::annotation::RECONCILE_AT;
 use crd::conditions::{self, ConditionType, Finding, Reason, Status};
 use crd::nats_account::Key;
 use crd::nats_cluster::status as report;
@@ -62,13 +63,7 @@ pub fn build(
     conditions.retain(|it| backup.is_some() || it.type_ != ConditionType::BackupHealthy.as_str());
     let now = Time(observed.now);
     let transitions = conditions::merge(&mut conditions, &findings, generation, &now);
-    let servers: Vec<report::Server> = observed
-        .live
-        .servers
-        .iter()
-        .take(SERVERS_MAX)
-        .map(|server| self::server(observed, server, &old))
-        .collect();
+    let servers = observed.live.servers.iter().take(SERVERS_MAX);
     let phase = super::conditions::phase(observed, &findings);
     let status = NatsClusterStatus {
         observed_generation: Some(generation),
@@ -100,13 +95,10 @@ pub fn build(
         certificates,
         ca_rotation: pki::ca::step(observed).map(|step| step.as_str().to_owned()),
         accounts: outcome.tenancy.accounts.clone().unwrap_or_else(|| old.accounts.clone()),
-        last_handled_reconcile_at: observed
-            .cluster
-            .annotation(crd::annotation::RECONCILE_AT)
-            .map(str::to_owned),
+        last_handled_reconcile_at: observed.cluster.annotation(RECONCILE_AT).map(str::to_owned),
         conditions,
         links,
-        servers,
+        servers: servers.map(|it| server(observed, it, &old)).collect(),
     };
     (status, transitions)
 }

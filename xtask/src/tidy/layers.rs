@@ -47,7 +47,7 @@ const OPERATOR_LAYERS: &[&[&str]] = &[
     &["connection"],
     &["sources"],
     &["context"],
-    &["events", "undecodable"],
+    &["attempt", "events", "undecodable"],
     &["retained"],
     &["autoscaler", "backup", "cluster", "external_metrics", "jetstream", "uninstall"],
     &["convert"],
@@ -55,7 +55,7 @@ const OPERATOR_LAYERS: &[&[&str]] = &[
 
 /// The layers of the NatsCluster controller, lowest first. No area can see the summary conditions or the status.
 const CLUSTER_LAYERS: &[&[&str]] = &[
-    &["defaults", "observed", "refusals"],
+    &["observed", "refusals"],
     &["backup", "inventory", "links", "membership", "pki", "rollout", "storage"],
     &["config", "workload"],
     &["rebalance", "tenancy"],

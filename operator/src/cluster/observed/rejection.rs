@@ -4,11 +4,11 @@
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::events::v1::Event;
-use k8s_openapi::jiff::Timestamp;
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
 
 use crate::error::describe;
+use crate::events::last_seen;
 use crate::live::server::Server;
 
 const FAILED_CREATE: &str = "FailedCreate";
@@ -42,16 +42,10 @@ fn current_failure(events: &[Event], servers: &[Server]) -> Option<String> {
     failure.note.clone().filter(|_| last_seen(failure) >= created)
 }
 
-/// When an event last occurred.
-pub(crate) fn last_seen(event: &Event) -> Option<Timestamp> {
-    let series = event.series.as_ref().map(|series| series.last_observed_time.0);
-    let first = event.event_time.as_ref().map(|time| time.0);
-    series.or(first).max(event.deprecated_last_timestamp.as_ref().map(|time| time.0))
-}
-
 #[cfg(test)]
 mod tests {
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+    use k8s_openapi::jiff::Timestamp;
 
     use super::*;
 

@@ -22,8 +22,8 @@ use crate::events;
 use crate::kubernetes::writer::Object;
 use crate::nats::system;
 
-/// How long a retained account waits for resources that delete their data through it. An uninstall deletes them
-/// together with the account, in any order.
+/// How long a retained account waits for the deletion to begin of a resource that deletes its data through it. An
+/// uninstall deletes them together with the account, in any order.
 const GRACE: SignedDuration = SignedDuration::from_secs(30);
 
 /// Takes the deleted accounts that may go out of `accounts`. Returns why each of the others must stay.
@@ -82,20 +82,10 @@ async fn finalize(
     has_data: bool,
 ) -> Result<Option<String>, Error> {
     let deletes = account.spec.deletion_policy == DeletionPolicy::Delete;
-    if has_data && context.settings.jetstream_kinds && (deletes || is_in_grace(account, observed.now)) {
-        let users = [
-            first_user::<Stream>(context, account, deletes).await?,
-            first_user::<KeyValue>(context, account, deletes).await?,
-            first_user::<ObjectStore>(context, account, deletes).await?,
-            first_user::<Consumer>(context, account, deletes).await?,
-            // An Account stands for the resources that connect through it.
-            first_user::<Account>(context, account, true).await?,
-        ];
-        if let Some(user) = users.into_iter().flatten().next() {
-            let remedy =
-                if deletes { ": delete it, or set deletionPolicy to Retain to keep the data" } else { "" };
-            return Ok(Some(format!("waiting for the deletion of {user}, which uses the account{remedy}")));
-        }
+    if has_data && let Some(user) = Box::pin(awaited(context, account)).await? {
+        let remedy =
+            if deletes { ": delete it, or set deletionPolicy to Retain to keep the data" } else { "" };
+        return Ok(Some(format!("waiting for the deletion of {user}, which uses the account{remedy}")));
     }
     if has_data && deletes {
         context.writer.checkpoint()?;
@@ -108,12 +98,23 @@ async fn finalize(
     let_go(context, account, has_data && !deletes).await.map(|()| None)
 }
 
-/// A resource of this kind that uses the account: `any`, or else one that deletes its data.
-async fn first_user<K: Object>(
-    context: &Context,
-    account: &NatsAccount,
-    any: bool,
-) -> Result<Option<String>, Error> {
+/// A resource that a deleted account has to wait for.
+pub(super) async fn awaited(context: &Context, account: &NatsAccount) -> Result<Option<String>, Error> {
+    if !context.settings.jetstream_kinds {
+        return Ok(None);
+    }
+    let users = [
+        first_user::<Stream>(context, account).await?,
+        first_user::<KeyValue>(context, account).await?,
+        first_user::<ObjectStore>(context, account).await?,
+        first_user::<Consumer>(context, account).await?,
+        first_user::<Account>(context, account).await?,
+    ];
+    Ok(users.into_iter().flatten().next())
+}
+
+/// Any resource of this kind that uses an account with `Delete`, and otherwise one that is about to delete its data.
+async fn first_user<K: Object>(context: &Context, account: &NatsAccount) -> Result<Option<String>, Error> {
     let is_awaited = |object: &K| {
         let Ok(spec) = serde_json::from_value::<AssetOptions>(json!(object)["spec"].take()) else {
             return false;
@@ -137,9 +138,12 @@ async fn first_user<K: Object>(
                 .flatten()
                 .any(|it| it["reason"] == Reason::GrantMissing.as_str())
         };
+        // An Account stands for the resources that connect through it.
+        let deletes = K::kind(&()) == "Account"
+            || spec.deletion(context.settings.default_deletion_policy) == options::DeletionPolicy::Delete;
+        let is_going = object.meta().deletion_timestamp.is_some() || is_in_grace(account, Timestamp::now());
         uses && !is_refused()
-            && (any
-                || spec.deletion(context.settings.default_deletion_policy) == options::DeletionPolicy::Delete)
+            && (account.spec.deletion_policy == DeletionPolicy::Delete || deletes && is_going)
     };
     let mut objects = listing::all::<K>(context).await?.into_iter().filter_map(|guard| guard.0.ok());
     Ok(objects.find(is_awaited).map(|object| format!("{} `{}`", K::kind(&()), Key::of(&object))))

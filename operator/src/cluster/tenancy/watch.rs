@@ -8,7 +8,6 @@ use crd::nats_account::{DeletionPolicy, Key};
 use crd::{NatsAccount, NatsCluster, NatsUser};
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
-use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use kube::api::PartialObjectMeta;
 use kube::core::DeserializeGuard;
@@ -131,10 +130,10 @@ async fn sweep(context: &Arc<Context>, changed: &BTreeSet<Key>, wake: &impl Fn(&
             wake(&cluster);
         }
         // A paused or failing cluster must not hold up the deletion of a retained account.
-        let is_overdue = account.metadata.deletion_timestamp.is_some()
+        let may_go = account.metadata.deletion_timestamp.is_some()
             && account.spec.deletion_policy != DeletionPolicy::Delete
-            && !removal::is_in_grace(account, Timestamp::now());
-        if (is_overdue || !clusters.contains(&cluster)) && context.settings.manages(account) {
+            && Box::pin(removal::awaited(context, account)).await.is_ok_and(|user| user.is_none());
+        if (may_go || !clusters.contains(&cluster)) && context.settings.manages(account) {
             let failure = Failure::unavailable("NatsCluster", &cluster, &key.namespace);
             let old = account.status.clone().unwrap_or_default().conditions;
             status::contain(match account.metadata.deletion_timestamp {

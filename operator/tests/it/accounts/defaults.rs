@@ -91,7 +91,8 @@ async fn the_status_of_an_earlier_operator_widens_no_permission() {
         "type": "SafeDefaults", "status": "False", "reason": "LegacyDefaults", "message": "",
         "lastTransitionTime": "2026-01-01T00:00:00Z",
     });
-    let status = Patch::Merge(json!({ "status": { "conditions": [legacy] } }));
+    let status = json!([{ "op": "add", "path": "/status/conditions/-", "value": legacy }]);
+    let status = Patch::<()>::Json(serde_json::from_value(status).unwrap());
     world.api::<NatsCluster>().patch_status("demo", &PatchParams::default(), &status).await.unwrap();
     world.api::<NatsUser>().patch_status("web", &PatchParams::default(), &status).await.unwrap();
     world.apply("demo", hub(&no_subjects())).await.unwrap();

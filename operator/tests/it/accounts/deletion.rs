@@ -56,7 +56,6 @@ async fn an_account_keeps_all_streams_but_those_that_say_delete_and_holds_up_no_
     stream(&tenant, "cache", "Delete").await;
     // Helm deletes in alphabetical order.
     tenant.api::<NatsAccount>().delete("shop", &DeleteParams::default()).await.unwrap();
-    until_reason::<NatsAccount>(&tenant, "shop", "Deleting").await;
     delete::<Stream>(&tenant, "cache").await;
     let mut web = recreate(&home, &tenant, web, json!({})).await;
     assert_eq!(
