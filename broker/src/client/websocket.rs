@@ -150,7 +150,10 @@ fn check_origin(request: &Request<'_>, options: &WebSocket) -> Result<Option<Str
     }
     // A proxy may have terminated TLS for a listener that has none.
     let is_own = is_host(true) || is_host(has_tls);
-    if options.lists(&text) || (is_own && options.allowed_origins.is_empty()) {
+    // No website has an origin such as `capacitor://localhost`. Any can have `null`.
+    let is_app = text.split_once("://").is_some_and(|(scheme, _)| !["http", "https"].contains(&scheme));
+    if options.lists(&text) || ((is_own || is_app && origin.is_none()) && options.allowed_origins.is_empty())
+    {
         Ok(None)
     } else if options.allowed_origins.is_empty() && request.endpoint() != Endpoint::Leafnode {
         Ok(Some(shown()))

@@ -65,6 +65,7 @@ async fn a_page_of_another_origin_is_not_admitted_without_a_login() {
         let (server, listing) = (myelin("", top).await, myelin(LISTED, top).await);
         for fields in [Value::Null, json!({})] {
             assert!(admits(&server, OWN, &fields).await, "{top} {fields}");
+            assert!(admits(&server, "capacitor://localhost", &fields).await, "{top} {fields}");
             assert!(!admits(&server, OTHER, &fields).await, "{top} {fields}");
             assert!(admits(&listing, OTHER, &fields).await, "{top} {fields}");
         }
