@@ -49,6 +49,22 @@ fn a_second_authorization_block_cannot_drop_the_login_of_the_first() {
 }
 
 #[test]
+fn no_repeated_key_drops_a_login_or_a_restriction() {
+    for (text, is_refused) in [
+        ("accounts { A { users: [{user: u}] } }\naccounts { B {} }", true),
+        ("accounts { A {} }\naccounts { B {} }", false),
+        ("websocket { authorization { token: t } }\nwebsocket { port: 1 }", true),
+        ("websocket { port: 2 }\nwebsocket { port: 1 }", false),
+        ("Authorization { token: t }\nauthorization { timeout: 3 }", true),
+        ("rules { deny: a\ndeny: b }", true),
+        ("user { permissions: {publish: a}\npermissions: {subscribe: b} }", true),
+    ] {
+        let error = parse(text, &Nothing).err().map(|error| error.to_string());
+        assert_eq!(error.is_some_and(|error| error.ends_with("merge the two")), is_refused, "{text}");
+    }
+}
+
+#[test]
 fn a_password_flag_needs_a_user() {
     let overrides = crate::flags::parse_args(&["--pass", "p"]).unwrap().overrides;
     let found = crate::load(&Nothing, None, &overrides).unwrap_err();
