@@ -272,6 +272,11 @@ async fn another_namespace_needs_a_grant(world: &World, other: &str) {
     let open = json!({ "jetstream": {}, "storage": { "ephemeral": { "sizeLimit": "1Gi" } },
                        "allowedNamespaces": { "names": [other] } });
     world.apply("demo", with(spec(1), open)).await.unwrap();
+    until("the operator to see the grant", async || {
+        let (_, refusal) = get(&world.client, other, metric, &elsewhere).await.unwrap_err();
+        (!refusal.contains("does not allow namespace")).then_some(())
+    })
+    .await;
     refused(&world.client, (other, metric, &elsewhere), (403, "serve only its own namespace")).await;
     let account = json!({ "clusterRef": { "name": "demo" }, "allowedNamespaces": { "names": [other] } });
     crate::jetstream::apply::<::crd::jetstream::Account>(world, "shared", account).await.unwrap();

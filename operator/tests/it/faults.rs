@@ -145,16 +145,19 @@ async fn long_killed_between_any_two_writes_of_a_change_that_needs_a_restart_the
 }
 
 #[tokio::test]
-async fn killed_between_any_two_writes_of_deletion_everything_goes() {
+async fn killed_between_any_two_writes_of_deletion_only_the_credentials_stay() {
     for number in 1..WRITES_MAX {
         let world = prepared().await;
         converge(&world).await;
+        let mut kept = shape(&world).await;
+        kept.retain(|name, _| ["Secret demo-ca", "Secret demo-operator"].contains(&name.as_str()));
+        assert!(!kept.is_empty());
         world.api::<NatsCluster>().delete("demo", &DeleteParams::default()).await.unwrap();
         let stopped = pass(&world, "demo", Some(Failpoint::new(number))).await;
         until("the cluster and its objects to be gone", async || {
             pass(&world, "demo", None).await;
             let gone = world.api::<NatsCluster>().get_opt("demo").await.unwrap().is_none();
-            (gone && shape(&world).await.is_empty()).then_some(())
+            (gone && shape(&world).await == kept).then_some(())
         })
         .await;
         if !stopped {
