@@ -55,7 +55,8 @@ JETSTREAM = Section(
     "JetStream",
     "--cases js-publish-1,js-publish-1-synced,js-publish-256,js-publish-4000,js-memory-4000,js-fetch,"
     "js-ordered,js-push,js-work-queue,kv-put-256,kv-get-1,kv-get-256,kv-watch,r3-publish-1-synced,"
-    "r3-publish-256,r3-publish-4000,r3-fetch,r3-work-queue,r3-kv-put-256,r3-kv-get-256,r3-consumers-100 "
+    "r3-publish-256,r3-publish-4000,r3-fetch,r3-work-queue,r3-kv-put-256,r3-kv-get-1,r3-kv-get-256,"
+    "r3-consumers-100 "
     "--seconds 0.7 --messages 100000 --keys 30000",
 )
 WORKLOADS = Section(

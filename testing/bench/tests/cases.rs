@@ -252,6 +252,7 @@ fn long_compare_measures_every_cluster_case() {
         ("r3-fetch", "rate"),
         ("r3-work-queue", "rate"),
         ("r3-kv-put-256", "rate"),
+        ("r3-kv-get-1", "rate"),
         ("r3-kv-get-256", "rate"),
         ("r3-consumers-100", "rate"),
         ("r3-leader-killed", "elections"),
