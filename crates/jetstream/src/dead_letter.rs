@@ -157,8 +157,8 @@ pub enum Refusal {
 /// The headers of a letter without its conditions, which are only for the stream that can confirm it. `None` for any
 /// other message.
 pub fn without_conditions(block: &[u8]) -> Option<Vec<u8>> {
-    codec::header::find(block, crate::durability::HEADER)?;
-    codec::header::without(block, |name| {
+    header::find(block, crate::durability::HEADER)?;
+    header::without(block, |name| {
         name == crate::durability::HEADER || name == crate::headers::EXPECTED_STREAM
     })
 }
