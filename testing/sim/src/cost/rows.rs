@@ -384,7 +384,7 @@ mod tests {
     const UNMEASURED: [(&[&str], &str); 3] = [
         (&["STREAM.CANCEL_MOVE", "ACCOUNT.STREAM.CANCEL_MOVE"], "they only delete the new replicas"),
         (
-            &["STREAM.RESCUE", "SERVER.REMOVE"],
+            &["STREAM.RESCUE", "SERVER.RESCUE", "SERVER.REMOVE"],
             "they follow the loss of a server, and copy like STREAM.PEER.REMOVE",
         ),
         (&["META"], "they concern only the meta group"),

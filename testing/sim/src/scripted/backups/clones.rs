@@ -86,12 +86,16 @@ fn an_idle_original_whose_directory_a_clone_has_taken_restores_only_its_own_mess
     for size in [1, 3] {
         let backups = backups();
         let (mut live, copies) = original(&backups, size, size);
+        let id = directory(&mut live);
         let mut clone = start_clone(&backups, &live, copies, &Vec::from_iter(0..size));
         add(&mut clone, "test");
-        let id = directory(&mut clone);
-        let refusal = restored(&mut live, None).unwrap_err();
-        assert!(refusal.contains("another writer has claimed"), "{refusal}");
-        live.run_for(clone.now() - live.now());
+        assert_eq!(directory(&mut clone), id);
+        // The request makes the original move, which may be done before its last repetition.
+        match restored(&mut live, None) {
+            Ok(messages) => assert_eq!(messages, ["shared"]),
+            Err(refusal) => assert!(refusal.contains("another writer has claimed"), "{refusal}"),
+        }
+        live.run_for(clone.now().saturating_sub(live.now()));
         add(&mut live, "live");
         let moved = directory(&mut live);
         assert!(moved != id && moved.as_str().unwrap()[..8] == id.as_str().unwrap()[..8], "{moved} {id}");
