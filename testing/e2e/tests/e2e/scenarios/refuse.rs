@@ -71,7 +71,9 @@ pub(super) fn by_the_operator(world: &World) -> Result<()> {
     let sound = cluster.object()?["spec"].clone();
     for (change, back, reason, text) in bad_values() {
         cluster.patch(&change)?;
-        cluster.kubectl(&["wait", "natscluster/demo", "--for=condition=Stalled", "--timeout=60s"])?;
+        // A missing Secret stalls only after two minutes, because a deployment may still apply it.
+        let timeout = if reason == "SecretMissing" { "--timeout=180s" } else { "--timeout=60s" };
+        cluster.kubectl(&["wait", "natscluster/demo", "--for=condition=Stalled", timeout])?;
         let object = cluster.object()?;
         let (_, found, message) = condition(&object, "Stalled")?;
         ensure!(found == reason, "{change} gave the reason {found}: {message}");
