@@ -149,6 +149,12 @@ features! {
         CheckedLetters,
         /// Backups that notice a second writer
         BackupClaims,
+        /// Checkpoints that name the subjects of lost messages
+        LostSubjects,
+        /// Records of where a memory stream's log ended at a clean stop
+        FinalLogs,
+        /// Records of whether a server was offline at its removal
+        OfflineRemovals,
     }
 }
 

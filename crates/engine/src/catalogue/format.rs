@@ -117,6 +117,8 @@ pub(crate) enum Command {
     RemoveServer {
         node: NodeId,
         at: i64,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_offline: bool,
     },
     ReadmitServer {
         node: NodeId,
@@ -214,7 +216,6 @@ impl Command {
             | Self::Reserve { .. }
             | Self::Assign { .. }
             | Self::Register { .. }
-            | Self::RemoveServer { .. }
             | Self::ReadmitServer { .. }
             | Self::ReplaceMetaReplica { .. }
             | Self::Finalize(_) => None,
@@ -223,6 +224,7 @@ impl Command {
             Self::MarkEvacuated { .. } => Some(Feature::Rebalancing),
             Self::RankServers(_) => Some(Feature::VoterRanking),
             Self::ClaimBackup(_) => Some(Feature::BackupClaims),
+            Self::RemoveServer { is_offline, .. } => is_offline.then_some(Feature::OfflineRemovals),
         }
     }
 

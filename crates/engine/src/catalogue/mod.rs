@@ -207,8 +207,10 @@ impl Catalogue {
             Command::Register { node, profile, amnesia, replaces, lineage } => {
                 return self.register(node, (*profile, lineage), amnesia, replaces);
             }
-            Command::RemoveServer { node, at } => {
-                self.change_server(node, |server, _| server.state = ServerState::Removed(at));
+            Command::RemoveServer { node, at, is_offline } => {
+                self.change_server(node, |server, _| {
+                    (server.state, server.is_given_up) = (ServerState::Removed(at), is_offline)
+                });
                 None
             }
             Command::ReadmitServer { node } => {
@@ -287,6 +289,7 @@ impl Catalogue {
                 meta_replica,
                 lineage,
                 is_evacuated: false,
+                is_given_up: false,
             });
             self.servers.last_node = self.servers.last_node.max(node);
         }
@@ -301,6 +304,7 @@ impl Catalogue {
         self.change_server(node, |server, fresh_id| {
             server.profile = profile;
             server.is_evacuated &= !has_restarted;
+            server.is_given_up = false;
             if has_restarted || has_forgotten {
                 server.lineage = lineage;
             }

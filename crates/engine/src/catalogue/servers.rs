@@ -106,6 +106,9 @@ pub(crate) struct Server {
     /// It was evacuated and has not restarted since, so rebalancing leaves it empty.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_evacuated: bool,
+    /// It was offline at its last removal, and has not registered since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_given_up: bool,
 }
 
 impl Server {

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use api::jetstream::stream::LostMessages;
 use bytes::Bytes;
 use store::disk::Failure;
-use store::stream::{Items, StreamStore};
+use store::stream::{Items, LostSubjects, StreamStore};
 
 use super::item::{Change, Item};
 use crate::outside::Outside;
@@ -37,6 +37,8 @@ pub(super) struct Health {
 pub(super) struct LastLoss {
     index: Option<u64>,
     stage: Stage,
+    /// Whether the cluster version has the subjects.
+    has_subjects: bool,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -60,22 +62,29 @@ impl LastLoss {
             let last = store.state().last_sequence;
             store.lost_subjects_mut().into_iter().for_each(|lost| lost.note_unapplied(last));
         }
-        Self { index: item.map(|(index, _)| u64::from_le_bytes(*index)), stage: Stage::Saved }
+        Self {
+            index: item.map(|(index, _)| u64::from_le_bytes(*index)),
+            stage: Stage::Saved,
+            has_subjects: item.is_some_and(|(_, subjects)| !subjects.is_empty()),
+        }
     }
 
     /// The item for another replica, which must not return older values either. `None` without lost subjects.
     pub(super) fn export(&self, applied: u64, store: &dyn StreamStore) -> Option<Bytes> {
-        store.lost_subjects().filter(|lost| !lost.is_empty())?;
-        Some(encode_loss(self.index.unwrap_or(applied), store))
+        self.subjects(store).map(|_| self.encode(self.index.unwrap_or(applied), store))
     }
 
     pub(super) const fn index(&self) -> Option<u64> {
         self.index
     }
 
-    /// Returns true once for each loss that the next checkpoint has to save.
-    pub(super) fn becomes_due(&mut self, outside: &dyn Outside) -> bool {
-        let is_due = self.stage == Stage::Found && outside.cluster_version().allows(Feature::LossRecords);
+    /// Returns true once for each loss that the next checkpoint has to save, and again when it may name the subjects.
+    pub(super) fn becomes_due(&mut self, outside: &dyn Outside, store: &dyn StreamStore) -> bool {
+        let version = outside.cluster_version();
+        let had_subjects = self.subjects(store).is_some();
+        self.has_subjects |= version.allows(Feature::LostSubjects);
+        let is_due = (self.stage == Stage::Found && version.allows(Feature::LossRecords))
+            || (!had_subjects && self.subjects(store).is_some());
         if is_due {
             self.stage = Stage::Due;
         }
@@ -85,16 +94,20 @@ impl LastLoss {
     /// The item for a checkpoint at this log index, if it is due.
     pub(super) fn take_change(&mut self, index: u64, store: &dyn StreamStore) -> Option<Change> {
         (self.stage == Stage::Due).then(|| {
-            *self = Self { index: Some(index), stage: Stage::Saved };
-            (Item::Loss, Some(encode_loss(index, store)))
+            (self.index, self.stage) = (Some(index), Stage::Saved);
+            (Item::Loss, Some(self.encode(index, store)))
         })
     }
-}
 
-fn encode_loss(index: u64, store: &dyn StreamStore) -> Bytes {
-    let mut item = index.to_le_bytes().to_vec();
-    store.lost_subjects().into_iter().filter(|lost| !lost.is_empty()).for_each(|lost| lost.encode(&mut item));
-    item.into()
+    fn subjects<'a>(&self, store: &'a dyn StreamStore) -> Option<&'a LostSubjects> {
+        store.lost_subjects().filter(|lost| self.has_subjects && !lost.is_empty())
+    }
+
+    fn encode(&self, index: u64, store: &dyn StreamStore) -> Bytes {
+        let mut item = index.to_le_bytes().to_vec();
+        self.subjects(store).into_iter().for_each(|lost| lost.encode(&mut item));
+        item.into()
+    }
 }
 
 impl Health {

@@ -1,7 +1,7 @@
 //! The names of a checkpoint's items, and the feature that each needs.
 //!
 //! Items hold committed state only, and have their own versions. Earlier releases ignore the positions in earlier origins
-//! at the end of `sources`, and the subjects at the end of `loss`.
+//! at the end of `sources`.
 
 use bytes::Bytes;
 use store::stream::Items;
@@ -34,7 +34,7 @@ pub(crate) enum Item {
     /// JSON: the histories of the stream and its origins.
     Lineages,
     /// 8 bytes, little-endian: the log index of the first checkpoint after damage last took messages. Then the
-    /// `LostSubjects`, if there are any.
+    /// `LostSubjects`, if there are any, from `Feature::LostSubjects` on.
     Loss,
     Metadata,
     /// JSON: the health counts, and the ids of up to 1,024 replayed dead letters.

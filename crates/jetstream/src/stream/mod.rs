@@ -251,7 +251,7 @@ impl Stream {
             self.health.note_lost(damage.sequences.clone(), self.state().last_sequence);
             effects.push(Effect::Damaged(damage));
         }
-        if self.health.last_loss.becomes_due(outside) {
+        if self.health.last_loss.becomes_due(outside, &*self.state.store) {
             self.record_losses();
         }
         if outside.cluster_version().allows(crate::Feature::SubjectRuns) {

@@ -1,12 +1,17 @@
 //! Gets of a subject whose newest message was lost to damage: they fail, and never return the value before it.
+//!
+//! Commit 068e3bd wrote `fixtures/loss-version6.tar.gz`. It has the stream `S` of these tests without damage, and `LOST`,
+//! whose checkpoint records the loss of the third of four messages.
 
 use std::fs;
+use std::path::Path;
 
 use serde_json::{Value, json};
 use testkit::jetstream::{CONFIG, JetStream, is_status};
-use testkit::{Server, Target};
+use testkit::{Builder, Server, Target};
 
 use super::files;
+use super::old_stores::unpack;
 
 const ACCEPTED: &str = "myelin.dev/accepted-loss";
 
@@ -28,15 +33,19 @@ async fn damaged(history: u64, padding: usize) -> (Server, JetStream) {
         js.publish(&format!("k.{number}"), &"x".repeat(900_000)).await;
     }
     server.stop().await;
-    for path in files(&server.dir().join("js")).iter().filter(|path| path.ends_with("1.blk")) {
+    damage(&server.dir().join("js"));
+    server.restart().await;
+    let js = JetStream::connect(&server).await;
+    (server, js)
+}
+
+fn damage(directory: &Path) {
+    for path in files(directory).iter().filter(|path| path.ends_with("1.blk")) {
         let mut bytes = fs::read(path).unwrap();
         let at = bytes.windows(8).position(|part| part == b"price-20").unwrap();
         bytes[at] ^= 1;
         fs::write(path, bytes).unwrap();
     }
-    server.restart().await;
-    let js = JetStream::connect(&server).await;
-    (server, js)
 }
 
 /// The value of each key, or the status.
@@ -81,4 +90,33 @@ async fn without_the_subject_all_earlier_keys_fail_until_the_loss_is_accepted() 
 async fn a_bucket_without_history_has_no_older_value_and_keeps_serving() {
     let (_server, mut js) = damaged(1, 0).await;
     assert_eq!(values(&mut js).await, ["b", "404", "a"]);
+}
+
+#[tokio::test]
+async fn a_checkpoint_names_the_lost_subjects_only_after_finalization() {
+    for is_finalized in [false, true] {
+        let store = unpack("loss-version6.tar.gz");
+        let stream = store.path().join("jetstream/streams/0000000000000010");
+        damage(&stream);
+        let config = |after: &str| {
+            let metadata = format!("server_metadata {{ \"myelin.dev/finalize-upgrade-after\": {after:?} }}");
+            format!("server_name: js\njetstream {{ store_dir: {:?} }}\n{metadata}\n", store.path())
+        };
+        let mut server = Builder::new(&Target::myelin()).config(config("never")).monitoring().start().await;
+        let mut js = JetStream::connect(&server).await;
+        assert_eq!(js.ok("STREAM.INFO.LOST", Value::Null).await["state"]["messages"], 3);
+        assert_eq!(values(&mut js).await, ["503", "503", "a"]);
+        if is_finalized {
+            server.reload(&config("0s")).await.unwrap();
+            server.await_json("/jsz", "it is finalized", |jsz| jsz["upgrade"]["state"] == "finalized").await;
+        }
+        server.stop().await;
+        // The item's name, its presence, and the length of a log index alone.
+        let checkpoint = fs::read(stream.join("checkpoint")).unwrap();
+        assert_eq!(checkpoint.windows(6).any(|item| item == b"loss\x01\x08"), !is_finalized);
+        if is_finalized {
+            server.restart().await;
+            assert_eq!(values(&mut JetStream::connect(&server).await).await, ["503", "503", "a"]);
+        }
+    }
 }

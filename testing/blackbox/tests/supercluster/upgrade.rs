@@ -6,7 +6,8 @@
 //! the catalogue recorded the runs of stores and a ranking of voters. Commit 08d23c8 wrote `cluster-version3.tar.gz`,
 //! before upgrades were finalized. Commit 43e1cb7 wrote `cluster-version4.tar.gz`, in which the stream `ALL` has also
 //! sourced the three messages. Commit 5fd58f9 wrote `cluster-version5.tar.gz`, whose ordered consumer `keyed` also has the first
-//! message in flight, and holds back the others.
+//! message in flight, and holds back the others. Commit 068e3bd wrote `cluster-version6.tar.gz`, which also has the R3 memory
+//! stream `CACHE`.
 
 use std::path::Path;
 use std::process::Command;
@@ -178,6 +179,27 @@ async fn stores_of_version_5_keep_their_held_back_messages_and_take_a_fairness_k
         .await;
         assert_eq!(testkit::jetstream::delivery(&job).stream_sequence, sequence);
         js.ack(&job).await;
+    }
+}
+
+#[tokio::test]
+async fn stores_of_version_6_open_whole_and_get_final_logs_once_finalized() {
+    let stores = unpack("cluster-version6.tar.gz");
+    let mut cluster = JetStreamCluster::plan(3).await;
+    for name in ["n0", "n1", "n2"] {
+        cluster.add(&myelin(), &config(stores.path(), name, "never")).await;
+    }
+    for (version, state) in [(6, "held"), (LATEST, "finalized")] {
+        cluster.await_healthy().await;
+        if version == LATEST {
+            cluster.try_system_api(0, "META.UPGRADE.FINALIZE", &Value::Null).await.unwrap();
+        }
+        await_upgrade(&cluster[2], version, state).await;
+        assert_whole(&cluster).await;
+        cluster.await_replicas(0, "CACHE").await;
+        cluster[2].stop().await;
+        assert_eq!(stores.path().join("n2/jetstream/final-logs").exists(), version == LATEST);
+        cluster[2].restart().await;
     }
 }
 

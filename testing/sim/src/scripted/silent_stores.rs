@@ -190,6 +190,29 @@ fn a_server_that_was_removed_while_it_ran_is_not_given_up() {
 }
 
 #[test]
+fn a_server_that_was_removed_while_offline_stays_given_up_under_another_meta_leader() {
+    let mut bed = Testbed::new(5);
+    bed.create_stream("S", 3, json!({}));
+    assert_eq!(publish(&mut bed, "S"), 1);
+    bed.run_for(2 * SECOND);
+    let survivor = bed.leader("S").unwrap();
+    let dead = Vec::from_iter(bed.replicas("S").into_keys().filter(|server| *server != survivor));
+    dead.iter().for_each(|server| bed.kill(*server));
+    bed.run_for(15 * SECOND);
+    for server in dead {
+        for (request, body) in
+            [("META.LEADER.STEPDOWN", json!({})), ("SERVER.REMOVE", json!({"peer": server_name(server)}))]
+        {
+            assert_eq!(bed.api(survivor, SYSTEM_ACCOUNT, request, body)["success"], true, "{request}");
+            bed.run_for(4 * SECOND);
+        }
+    }
+    bed.run_for(15 * SECOND);
+    let ticket = bed.publish(survivor, "S", 1);
+    assert_eq!(bed.wait(ticket)["seq"], 2);
+}
+
+#[test]
 fn a_memory_stream_waits_for_a_silent_server_after_a_crash() {
     for (crashed, returns) in [(1..2, true), (0..2, true), (1..2, false), (0..2, false)] {
         let mut bed = in_memory();

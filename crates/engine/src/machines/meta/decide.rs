@@ -140,7 +140,10 @@ impl Planner<'_> {
                  remove the offline servers first"
             )));
         }
-        Ok(Decision { commands: vec![Command::RemoveServer { node, at: self.now }], ..Decision::default() })
+        let is_offline =
+            !self.view.is_online(node) && self.shared.cluster_version().allows(Feature::OfflineRemovals);
+        let removal = Command::RemoveServer { node, at: self.now, is_offline };
+        Ok(Decision { commands: vec![removal], ..Decision::default() })
     }
 
     fn change_stream(

@@ -51,10 +51,15 @@ impl<'a> Census<'a> {
             let went_offline = leader.presence.offline_since(id.node());
             let went_offline =
                 went_offline.map(|since| cx.now.wall.saturating_sub(cx.now.monotonic.saturating_sub(since)));
-            match (servers.get(id.node()).map(|server| server.state), went_offline) {
-                (Some(ServerState::Replaced) | None, _) => {}
-                // The removal of a running server asks to move its streams, and gives up none.
-                (Some(ServerState::Removed(at)), Some(time)) if time.0 <= at => census.removed.push(id),
+            match (servers.get(id.node()).map(|server| (server.state, server.is_given_up)), went_offline) {
+                (Some((ServerState::Replaced, _)) | None, _) => {}
+                // The removal of a running server asks to move its streams, and gives up none. Before finalization,
+                // only the meta leader that removed a server knows whether it ran.
+                (Some((ServerState::Removed(at), is_given_up)), Some(time))
+                    if is_given_up || time.0 <= at =>
+                {
+                    census.removed.push(id)
+                }
                 (_, Some(_)) => census.offline.push(id),
                 (_, None) => census.reports.push((id, leader.stranded.get(asset, id)?)),
             }

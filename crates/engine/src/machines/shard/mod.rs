@@ -376,7 +376,7 @@ impl Shard {
         let cx = &self.replicas.cx;
         let record = |own: &Replica| Some(final_logs::Record::new(&own.local.asset, own.final_log(cx)?));
         let records = Vec::from_iter(self.replicas.iter().filter_map(record));
-        if records.is_empty() {
+        if records.is_empty() || !cx.shared.cluster_version().allows(jetstream::Feature::FinalLogs) {
             return;
         }
         let (shared, resources, running) = (Arc::clone(&cx.shared), Arc::clone(&cx.resources), Arc::new(()));
