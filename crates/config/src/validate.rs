@@ -137,6 +137,9 @@ impl Checker<'_> {
         let options = self.options;
         let has_account_users = options.accounts.iter().any(|account| !account.users.is_empty());
         match &options.authorization.credentials {
+            Credentials::Single { username, .. } if username.is_empty() => {
+                self.error("authorization", crate::decode::PASSWORD_WITHOUT_USER);
+            }
             Credentials::Single { .. } if has_account_users => {
                 self.error("accounts", "Can not have a single user/pass and accounts");
             }

@@ -15,7 +15,7 @@ use crate::options::{
 use crate::schema::{self, Section};
 
 /// The error for an `authorization` block whose only credential is a password.
-pub(super) const PASSWORD_WITHOUT_USER: &str =
+pub(crate) const PASSWORD_WITHOUT_USER: &str =
     "a password without a user does not enable authentication: add \"user\", or remove the password";
 
 /// Decodes the `authorization` block of clients.
@@ -55,10 +55,6 @@ pub(super) fn decode(field: &Field<'_>, report: &mut Report) -> Option<Authoriza
     if users.is_some() && has_token {
         report.error(position, "Can not have a token and a users array");
     }
-    // Beside a list of users, `PASS` is a common name for a variable.
-    if !has_user && !has_token && users.is_none() && !password.is_empty() {
-        report.error(position, PASSWORD_WITHOUT_USER);
-    }
     let restricts =
         authorization.default_permissions.as_ref().is_some_and(|own| *own != Permissions::default());
     if let Some(position) = permissions_position.filter(|_| restricts && users.is_none()) {
@@ -74,7 +70,8 @@ pub(super) fn decode(field: &Field<'_>, report: &mut Report) -> Option<Authoriza
             Credentials::Users(users)
         }
         None if has_token => Credentials::Token(token),
-        None if has_user => Credentials::Single { username, password },
+        // A flag may add the user. Without that, the validation refuses the password.
+        None if has_user || !password.is_empty() => Credentials::Single { username, password },
         None => Credentials::Open,
     };
     Some(authorization)

@@ -26,10 +26,11 @@ mod tests;
 use std::collections::BTreeMap;
 
 pub(crate) use address::{check_advertise, parse_host_port, parse_route_url};
+pub(crate) use authorization::PASSWORD_WITHOUT_USER;
 
 use crate::diagnostic::Position;
 use crate::field::{Field, Report, described, is_switched_off};
-use crate::lang::{Kind, Map, Source, Value};
+use crate::lang::{Kind, Map, Source, Value, check_replacement};
 use crate::options::Options;
 use crate::schema::{self, Section};
 
@@ -41,6 +42,13 @@ impl Report {
             match schema::find(section, written) {
                 Some(key) if key.is_optional && is_switched_off(&entry.value) => {}
                 Some(key) if key.is_supported => {
+                    // Another spelling of the key is a repetition too, in the order in which the fields are decoded.
+                    let same = fields.iter().rfind(|other: &&Field<'_>| std::ptr::eq(other.key, key));
+                    if let Some(earlier) = same.and_then(|other| map.entry(other.written))
+                        && !entry.is_referenced
+                    {
+                        self.errors.extend(check_replacement(key.name, earlier, entry).err());
+                    }
                     fields.push(Field { key, written, position: &entry.key_position, value: &entry.value });
                 }
                 Some(_) => {

@@ -276,10 +276,10 @@ fn pinned(field: &Field<'_>, tls: &mut Tls, report: &mut Report) {
 }
 
 fn handshake_first(field: &Field<'_>, place: Use, report: &mut Report) -> Option<HandshakeFirst> {
-    let first = match &field.value.kind {
-        Kind::Bool(true) => HandshakeFirst::On,
-        Kind::Bool(false) => HandshakeFirst::Off,
-        Kind::String(text) => match (text.to_ascii_lowercase().as_str(), duration::parse(text)) {
+    let first = match (&field.value.kind, field.value.as_duration_text()) {
+        (Kind::Bool(true), _) => HandshakeFirst::On,
+        (Kind::Bool(false), _) => HandshakeFirst::Off,
+        (_, Some(text)) => match (text.to_ascii_lowercase().as_str(), duration::parse(text)) {
             ("true" | "on", _) => HandshakeFirst::On,
             ("false" | "off", _) => HandshakeFirst::Off,
             ("auto" | "auto_fallback", _) => HandshakeFirst::Auto(HANDSHAKE_FIRST_FALLBACK_DEFAULT),
@@ -294,7 +294,7 @@ fn handshake_first(field: &Field<'_>, place: Use, report: &mut Report) -> Option
                 return None;
             }
         },
-        kind => {
+        (kind, None) => {
             let found = kind.name();
             let message = format!("field \"handshake_first\" should be a boolean or a string, got {found}");
             report.error(&field.value.position, message);

@@ -184,14 +184,21 @@ impl Overrides {
 
     fn apply_authorization(&self, options: &mut Options, errors: &mut Vec<Diagnostic>) {
         let token = self.token.clone().filter(|token| !token.is_empty());
-        let username = self.username.clone().filter(|name| !name.is_empty());
-        if token.is_none() && username.is_none() {
-            if self.password.as_ref().is_some_and(|password| !password.is_empty()) {
-                errors.push(Diagnostic::general(
-                    "flag -pass has no effect without -user: add -user, or remove -pass",
-                ));
-            }
+        let mut username = self.username.clone().filter(|name| !name.is_empty());
+        let mut password = self.password.clone().filter(|password| !password.is_empty());
+        if token.is_none() && username.is_none() && password.is_none() {
             return;
+        }
+        // Each flag replaces its own half of the file's login.
+        if let (None, Credentials::Single { username: name, password: secret }) =
+            (&token, &options.authorization.credentials)
+        {
+            username = username.or_else(|| Some(name.clone()));
+            password = password.or_else(|| Some(secret.clone()));
+        }
+        if token.is_none() && username.is_none() {
+            let message = "flag -pass has no effect without a user: add -user, or remove -pass";
+            return errors.push(Diagnostic::general(message));
         }
         if matches!(options.authorization.credentials, Credentials::Users(_)) {
             let message = "flags -user and -auth can not be combined with users of the configuration file";
@@ -205,7 +212,7 @@ impl Overrides {
                 return;
             }
             (Some(username), None) => {
-                Credentials::Single { username, password: self.password.clone().unwrap_or_default() }
+                Credentials::Single { username, password: password.unwrap_or_default() }
             }
             (None, token) => Credentials::Token(token.unwrap_or_default()),
         };

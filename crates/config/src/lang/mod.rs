@@ -7,6 +7,7 @@ mod lexer;
 mod parser;
 mod path;
 mod render;
+mod repetition;
 mod scalar;
 mod value;
 
@@ -16,6 +17,7 @@ mod tests;
 pub use digest::digest;
 pub use parser::{parse, parse_file};
 pub use render::render;
+pub(crate) use repetition::check_replacement;
 pub use value::{Entry, Kind, Map, Value};
 
 /// Stands for bytes that cannot be decoded. It is a Unicode noncharacter, and is allowed only in comments.

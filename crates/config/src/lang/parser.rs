@@ -3,6 +3,7 @@
 use super::Source;
 use super::lexer::{Lexer, Word};
 use super::path;
+use super::repetition::check_replacement;
 use super::scalar::classify;
 use super::value::{Entry, Kind, Map, Value};
 use crate::diagnostic::{Diagnostic, Position};
@@ -21,18 +22,6 @@ const ENV_DEPTH_MAX: usize = 8;
 /// Keys for which an empty string turns a protection off, so an empty environment variable is an error.
 const PROTECTING_KEYS: [&str; 9] =
     ["token", "user", "username", "pass", "password", "key", "ek", "encryption_key", "ca_file"];
-
-/// Keys by which a block demands a login.
-const LOGIN_KEYS: [&str; 7] = ["user", "username", "token", "users", "nkey", "auth_callout", "auth_hook"];
-/// Keys that restrict a user, and whose repetition drops the earlier restrictions.
-const RESTRICTING_KEYS: [&str; 2] = ["deny", "permissions"];
-
-/// Whether a block demands a login, at any depth.
-fn has_login(value: &Value) -> bool {
-    value.as_map().into_iter().flat_map(Map::iter).any(|(key, entry)| {
-        LOGIN_KEYS.contains(&key.to_ascii_lowercase().as_str()) || has_login(&entry.value)
-    })
-}
 
 /// Parses a text that comes from no file; includes are relative to the working directory.
 pub fn parse(text: &str, source: &dyn Source) -> Result<Value, Diagnostic> {
@@ -185,27 +174,11 @@ impl Parser<'_, '_, '_> {
         self.insert(key.text, entry)
     }
 
-    /// Adds an entry to the innermost map. It replaces an earlier one, unless that would drop a login or a restriction.
+    /// Adds an entry to the innermost map. It replaces an earlier one, unless that would drop a protection.
     fn insert(&mut self, key: String, entry: Entry) -> Result<(), Diagnostic> {
         let Some(scope) = self.scopes.last_mut() else { return Ok(()) };
-        let is_authorization = |key: &str| key.eq_ignore_ascii_case("authorization");
-        let earlier = if is_authorization(&key) {
-            scope.iter().find(|(own, _)| is_authorization(own)).map(|(_, earlier)| earlier)
-        } else {
-            scope.entry(&key)
-        };
-        if let Some(Entry { key_position: at, value: earlier, .. }) = earlier {
-            // An empty block turns the login off on purpose.
-            let is_block = entry.value.as_map().is_some_and(|block| !block.is_empty());
-            let problem = if is_block && has_login(earlier) && !has_login(&entry.value) {
-                Some(format!(
-                    "this {key} block has no login, and would replace the one at {at}: merge the two"
-                ))
-            } else {
-                let restricts = RESTRICTING_KEYS.contains(&key.to_ascii_lowercase().as_str());
-                restricts.then(|| format!("this {key} would replace the one at {at}: merge the two"))
-            };
-            problem.map_or(Ok(()), |message| Err(Diagnostic::at(&entry.key_position, message)))?;
+        if let Some(earlier) = scope.entry(&key) {
+            check_replacement(&key, earlier, &entry)?;
         }
         scope.insert_entry(key, entry);
         Ok(())

@@ -49,18 +49,58 @@ fn a_second_authorization_block_cannot_drop_the_login_of_the_first() {
 }
 
 #[test]
-fn no_repeated_key_drops_a_login_or_a_restriction() {
+fn no_repeated_key_drops_a_protection() {
+    let user = |lines: &str| format!("authorization {{ users: [{{user: u, {lines} }}] }}");
+    let tls = |first, second| {
+        format!("tls {{ cert_file: c, key_file: k, {first} }}\ntls {{ cert_file: d, key_file: l, {second} }}")
+    };
     for (text, is_refused) in [
         ("accounts { A { users: [{user: u}] } }\naccounts { B {} }", true),
         ("accounts { A {} }\naccounts { B {} }", false),
         ("websocket { authorization { token: t } }\nwebsocket { port: 1 }", true),
-        ("websocket { port: 2 }\nwebsocket { port: 1 }", false),
+        ("websocket { port: 2 }\nwebsocket { port: 1, no_tls: true }", false),
+        ("websocket { same_origin: true }\nwebsocket { port: 1 }", true),
         ("Authorization { token: t }\nauthorization { timeout: 3 }", true),
+        ("authorization { default_permissions { pub: a } }\nauthorization { users: [{user: u}] }", true),
         ("rules { deny: a\ndeny: b }", true),
-        ("user { permissions: {publish: a}\npermissions: {subscribe: b} }", true),
+        (&*user("permissions: {publish: a}\npermissions: {subscribe: b}"), true),
+        (&*user("permission: {publish: a}\npermissions: {subscribe: b}"), true),
+        (&*user("permissions { publish { deny: a }\npublish { deny: b } }"), true),
+        (&*user("permissions { pub { deny: a }\npublish { deny: b } }"), true),
+        (&*user("permissions { publish { Deny: a\ndeny: b } }"), true),
+        (&*user("permissions { publish: a\npublish: a }"), false),
+        (&*user("permissions { PUB: a\npublish: $PUB }"), false),
+        ("DENY: a\nA: $DENY\nDENY: b\nserver_tags: [$A, $DENY]", false),
+        (&*tls("verify: true", ""), true),
+        (&*tls("verify: true", "verify: false"), false),
+        (&*tls("", ""), false),
+        ("cluster { tls { cert_file: c, key_file: k } }\ncluster { port: 1 }", true),
+        ("cluster { permissions { import: a } }\ncluster { port: 1 }", true),
+        ("leafnodes { remotes: [{url: 'nats://h', deny_exports: a\ndeny_exports: b}] }", true),
+        ("jetstream { key: k }\njetstream { store_dir: d }", true),
+        ("jetstream { key: k }\njetstream: enabled", true),
+        ("jetstream { key: k }\njetstream: disabled", false),
     ] {
-        let error = parse(text, &Nothing).err().map(|error| error.to_string());
-        assert_eq!(error.is_some_and(|error| error.ends_with("merge the two")), is_refused, "{text}");
+        let found = parse(text, &Nothing)
+            .map_or_else(|error| vec![error.to_string()], |_| try_load(text).err().unwrap_or_default());
+        assert_eq!(found.len(), usize::from(is_refused), "{text}: {found:?}");
+        assert!(found.iter().all(|error| error.ends_with("merge the two")), "{text}: {found:?}");
+    }
+}
+
+#[test]
+fn flags_complete_the_login_of_a_file() {
+    for (text, flags) in [
+        ("user: u", &["--pass", "p"][..]),
+        ("password: p", &["--user", "u"]),
+        ("user: a, password: p", &["--user", "u"]),
+        ("user: u, password: b", &["--pass", "p"]),
+    ] {
+        let tree = parse(&format!("authorization {{ {text} }}"), &Nothing).unwrap();
+        let overrides = crate::flags::parse_args(flags).unwrap().overrides;
+        let found = load_tree(&tree, None, &overrides).unwrap().options.authorization.credentials;
+        let expected = Credentials::Single { username: "u".into(), password: Secret::new("p") };
+        assert_eq!(found, expected, "{text}");
     }
 }
 
@@ -92,6 +132,7 @@ fn similar_settings_that_leave_nothing_open_are_accepted() {
 fn minutes_need_no_quotes() {
     for text in [
         "ping_interval: @",
+        "tls { cert_file: c, key_file: k, handshake_first: @ }",
         "TIME: @, write_deadline: $TIME",
         "lame_duck_duration: @",
         "authorization { timeout: @ }",
