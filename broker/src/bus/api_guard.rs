@@ -23,7 +23,7 @@ use routing::session::client::is_reserved_subject;
 use serde::Deserialize;
 
 use super::dispatch::Dispatch;
-use super::rights::{Restricted, imports_service, is_inbox_of, leads_to, scope_of};
+use super::rights::{Confined, Restricted, imports_service, is_inbox_of, leads_to, scope_of};
 use super::{Account, Message, Origin, Sink};
 
 /// The requests that bring a consumer's configuration or a deliver subject, or need the requester's permissions.
@@ -63,31 +63,6 @@ enum ConsumerImport {
     Consumer(ImportedConsumer),
 }
 
-/// The result of [`Dispatch::guard_dead_letters`].
-pub(super) enum Verdict {
-    Passed,
-    /// The request has been answered.
-    Refused,
-    /// The request continues with additional headers.
-    Scoped {
-        payload: Vec<u8>,
-        header_len: usize,
-    },
-}
-
-impl Verdict {
-    /// The message to deliver in place of the checked one.
-    pub(super) fn admit<'a>(&'a self, message: Message<'a>) -> Option<Message<'a>> {
-        match self {
-            Self::Passed => Some(message),
-            Self::Refused => None,
-            Self::Scoped { payload, header_len } => {
-                Some(Message { payload, header_len: *header_len, ..message })
-            }
-        }
-    }
-}
-
 /// Whether a user may create any stream, but neither publish nor fetch messages, like the operator's. It configures
 /// consumers for others, and `republish` already lets it send a stream's messages to any subject.
 fn is_provisioner(permissions: &Permissions) -> bool {
@@ -111,7 +86,7 @@ impl Dispatch<'_> {
     /// Checks a request on its way to the API subject `to`. `exporter` is set when it is about to cross a service
     /// import; this account must then import the dead-letter subject from there too, under the same name.
     #[cold]
-    pub(super) fn guard_dead_letters(&mut self, to: &[u8], exporter: Option<&Account>) -> Verdict {
+    pub(super) fn guard_dead_letters(&mut self, to: &[u8], exporter: Option<&Account>) -> Confined {
         let body = &self.message.payload[self.message.header_len..];
         // The API reads each body with the same decoder, and refuses one that fails here.
         match Endpoint::of(to) {
@@ -122,20 +97,20 @@ impl Dispatch<'_> {
                 }
                 Ok(request) => {
                     match self.check::<ConsumerCreate>(&request.config.dead_letter_subject, exporter) {
-                        Verdict::Passed => self.check::<ConsumerCreate>(
+                        Confined::Unchanged => self.check::<ConsumerCreate>(
                             request.config.dead_letter_subject_in_metadata(),
                             exporter,
                         ),
                         refused => refused,
                     }
                 }
-                Err(_) => Verdict::Passed,
+                Err(_) => Confined::Unchanged,
             },
             Some(Endpoint::Import) => match serde_json::from_slice(body) {
                 Ok(ConsumerImport::Consumer(consumer)) => {
                     self.check::<Imported>(consumer.config.requested_dead_letter_subject(), exporter)
                 }
-                Err(_) => Verdict::Passed,
+                Err(_) => Confined::Unchanged,
             },
             Some(Endpoint::Restore) => {
                 let imported = exporter.map(|exporter| self.imported_scope(exporter));
@@ -150,11 +125,11 @@ impl Dispatch<'_> {
                         &deliver_subject,
                     )
                 }
-                _ => Verdict::Passed,
+                _ => Confined::Unchanged,
             },
             Some(Endpoint::Problems) => self.add_scopes(&self.api_scopes(to, "PROBLEMS", exporter)),
             Some(Endpoint::DeleteMessage) => self.guard_letter_removal(to, exporter),
-            None => Verdict::Passed,
+            None => Confined::Unchanged,
         }
     }
 
@@ -188,7 +163,7 @@ impl Dispatch<'_> {
             && exporter.is_none_or(is_imported)
     }
 
-    fn refuse_delivery<T: Body>(&mut self, code: ErrorCode, subject: &str) -> Verdict {
+    fn refuse_delivery<T: Body>(&mut self, code: ErrorCode, subject: &str) -> Confined {
         let description = format!(
             "deliver subject {subject:?} is not permitted: use an inbox, or a subject that the requester may publish to"
         );
@@ -196,10 +171,10 @@ impl Dispatch<'_> {
     }
 
     /// Checks a `STREAM.MSG.DELETE` request if it is about dead letters, and gives it at least one scope.
-    fn guard_letter_removal(&mut self, to: &[u8], exporter: Option<&Account>) -> Verdict {
+    fn guard_letter_removal(&mut self, to: &[u8], exporter: Option<&Account>) -> Confined {
         let block = &self.message.payload[..self.message.header_len];
         if codec::header::find(block, dead_letters::HEADER.as_bytes()).is_none() {
-            return Verdict::Passed;
+            return Confined::Unchanged;
         }
         // An import may have renamed the API.
         let sent_to = String::from_utf8_lossy(if exporter.is_some() { self.message.subject } else { to });
@@ -225,9 +200,9 @@ impl Dispatch<'_> {
     }
 
     /// Answers the request with an error if its publisher may not publish to the subject.
-    fn check<T: Body>(&mut self, subject: &str, exporter: Option<&Account>) -> Verdict {
+    fn check<T: Body>(&mut self, subject: &str, exporter: Option<&Account>) -> Confined {
         let problem = if !subject::is_valid(subject.as_bytes()) {
-            return Verdict::Passed;
+            return Confined::Unchanged;
         } else if !self.may_publish(subject.as_bytes()) {
             "is not permitted: the requester may not publish to it"
         } else if exporter
@@ -235,21 +210,21 @@ impl Dispatch<'_> {
         {
             "is not permitted: the requester's account must import it as a service from the stream's account"
         } else {
-            return Verdict::Passed;
+            return Confined::Unchanged;
         };
         self.refuse::<T>(
             ErrorCode::CONSUMER_DEAD_LETTER_SUBJECT_INVALID.because(format_args!("{subject:?} {problem}")),
         )
     }
 
-    fn refuse<T: Body>(&mut self, error: ApiError) -> Verdict {
+    fn refuse<T: Body>(&mut self, error: ApiError) -> Confined {
         let Ok(answer) = api::json::to_vec(&Response::<T>::failed(error)) else {
             unreachable!("plain data has a JSON form")
         };
         if let Some(reply) = self.message.reply {
             self.publish_in(self.account, reply, &answer);
         }
-        Verdict::Refused
+        Confined::Refused
     }
 
     /// The limits on the API requests that the publisher could send beside `to`, which ends in `path`. A client
@@ -283,9 +258,9 @@ impl Dispatch<'_> {
     }
 
     /// Adds limits to the request's headers.
-    fn add_scopes(&mut self, scopes: &[PublishScope]) -> Verdict {
+    fn add_scopes(&mut self, scopes: &[PublishScope]) -> Confined {
         if scopes.is_empty() {
-            return Verdict::Passed;
+            return Confined::Unchanged;
         }
         let (block, body) = self.message.payload.split_at(self.message.header_len);
         let mut payload = scopes.iter().fold(block.to_vec(), |block, scope| scope.add_to(&block));
@@ -300,7 +275,7 @@ impl Dispatch<'_> {
             let error = ErrorCode::STREAM_RESTORE.because("the request is too large; raise max_payload");
             return self.refuse::<StreamRestore>(error);
         }
-        Verdict::Scoped { payload, header_len }
+        Confined::Scoped { payload, header_len }
     }
 
     /// `None` if the publisher has no publish rules.

@@ -9,7 +9,7 @@ use super::{Account, Bus, Subscription};
 
 /// The start of the inboxes of client libraries, also of per-user prefixes such as `_INBOX_shop`.
 pub(super) const PREFIX: &[u8] = b"_INBOX";
-/// The inboxes of mirrors and sources, in Myelin and nats-server.
+/// The inboxes of mirrors and sources, in Myelin and nats-server. One token follows, unlike in the API of a domain `M` or `S`.
 const SERVER_PREFIXES: [&[u8]; 3] = [b"$JSC.R.", b"$JS.M.", b"$JS.S."];
 /// Length of the random token that client libraries put into an inbox.
 const NUID_LEN: usize = 22;
@@ -33,7 +33,9 @@ impl Bus {
         literal: &[u8],
         is_own: impl Fn(&Subscription) -> bool,
     ) -> bool {
-        let is_of_server = SERVER_PREFIXES.iter().any(|prefix| literal.starts_with(prefix));
+        let is_of_server = SERVER_PREFIXES
+            .iter()
+            .any(|prefix| literal.strip_prefix(*prefix).is_some_and(|name| !name.contains(&b'.')));
         let watches = |pattern: &[u8]| {
             subject::tokens(pattern).all(subject::has_wildcard)
                 || pattern.strip_prefix(PREFIX) == Some(b".>")

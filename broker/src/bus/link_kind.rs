@@ -177,7 +177,12 @@ impl Leafnode {
     pub(super) fn may_receive(&self, subject: &[u8]) -> bool {
         self.is_unrestricted(subject)
             || self.permits(|permissions| permissions.may_receive(subject))
-            || self.responses.get().is_some_and(|responses| responses.take(clock::now(), subject))
+            || self.takes_response(subject)
+    }
+
+    /// Uses up a response to the subject, if `allow_responses` has left one.
+    pub(super) fn takes_response(&self, subject: &[u8]) -> bool {
+        self.responses.get().is_some_and(|responses| responses.take(clock::now(), subject))
     }
 
     /// Records the reply subject of a message for the peer.

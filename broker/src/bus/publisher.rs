@@ -23,10 +23,11 @@ use routing::random::Random;
 use subject::InvalidSubject;
 
 use super::accounts::deliver::{Crossing, Import, requester_of};
-use super::api_guard::{Verdict, needs_guard};
+use super::api_guard::needs_guard;
 use super::congestion::{Congestion, Stall, is_congested, paces_consumer};
 use super::dispatch::{Dispatch, Finished, remove_finished};
 use super::message_trace::{self, Trace};
+use super::rights::Confined;
 use super::routed_replies::{INTERNAL, Prefix};
 use super::{Account, Bus, Client, Handler, Lane, Message, Origin, Sink, Subscription, sink};
 use crate::base::Tally;
@@ -173,11 +174,11 @@ impl Publisher {
         message: Message<'_>,
         to: &[u8],
         origin: Origin<'_>,
-    ) -> Verdict {
-        let mut verdict = Verdict::Passed;
+    ) -> Confined {
+        let mut verdict = Confined::Unchanged;
         self.with_dispatch(account, (message, None), to, origin, |_, _, dispatch| {
             verdict = dispatch.guard_dead_letters(to, None);
-            u32::from(matches!(verdict, Verdict::Refused))
+            u32::from(matches!(verdict, Confined::Refused))
         });
         verdict
     }

@@ -13,6 +13,7 @@ use routing::random::Random;
 use routing::reach::{self, Reach};
 
 use super::{Account, Bus, Message, Origin, Sink, Subscription, domain_aliases, inboxes};
+use crate::base::clock;
 
 /// The number of headers that name a subject. A block with more repeats them.
 const NAMED_MAX: usize = 4;
@@ -51,11 +52,25 @@ impl Restricted<'_> {
 
     /// Whether the user may have messages sent to a subject: it may publish there, or the subject is its inbox.
     #[inline]
-    pub fn may_reply_to(self, literal: &[u8]) -> bool {
+    pub(super) fn may_reply_to(self, literal: &[u8]) -> bool {
         let may_subscribe = self.permissions.can_subscribe(literal, None);
         (may_subscribe && literal.starts_with(inboxes::PREFIX))
             || self.may_publish(literal)
             || self.has_other_inbox(literal, may_subscribe)
+    }
+
+    /// The same for the reply subject of one message, which may also pass on a request that `allow_responses` lets the
+    /// connection answer. That uses up one response.
+    #[inline]
+    pub fn takes_reply(self, literal: &[u8]) -> bool {
+        self.may_reply_to(literal)
+            || match self.origin.client() {
+                Some(client) => client
+                    .binding()
+                    .and_then(|binding| binding.responses.clone())
+                    .is_some_and(|open| open.take(clock::now(), literal)),
+                None => self.origin.leaf().is_some_and(|leaf| leaf.takes_response(literal)),
+            }
     }
 
     #[inline(never)]
@@ -96,10 +111,10 @@ impl Restricted<'_> {
     }
 }
 
-/// A message after a check of its headers.
+/// A message after a check of what it asks the server to do.
 #[derive(Debug)]
 pub enum Confined {
-    /// Its headers are within the sender's rights.
+    /// It is within the sender's rights.
     Unchanged,
     /// It continues with this payload, whose headers are changed.
     Scoped {
@@ -108,8 +123,8 @@ pub enum Confined {
         /// Length of the headers.
         header_len: usize,
     },
-    /// With a scope, it would exceed `max_payload`.
-    TooLarge,
+    /// It goes no further: it has been answered, or would exceed `max_payload` with a scope.
+    Refused,
 }
 
 impl Confined {
@@ -121,7 +136,7 @@ impl Confined {
             Self::Scoped { payload, header_len } => {
                 Some(Message { payload, header_len: *header_len, ..message })
             }
-            Self::TooLarge => None,
+            Self::Refused => None,
         }
     }
 }
@@ -168,7 +183,7 @@ fn confine(
                 "Dropping a message on {:?}: max_payload leaves no room for the check of its headers",
                 String::from_utf8_lossy(message.subject)
             );
-            Confined::TooLarge
+            Confined::Refused
         }
     }
 }
@@ -199,7 +214,7 @@ pub(super) fn confine_request(
             service_of(own).is_some_and(|service| service.keeps_subjects() && counts(service))
         })
     };
-    // This spares most schedules the walk over the account's subscriptions.
+    // This spares most schedules the walk over the account's imports.
     let mut named = reach::all(message.headers()).map(Reach::subject);
     if named
         .by_ref()
@@ -210,7 +225,7 @@ pub(super) fn confine_request(
         return Confined::Unchanged;
     }
     let mut imported = Vec::new();
-    importer.interest.for_each(|own| {
+    importer.interest.for_each_service(|own| {
         imported.extend(
             service_of(own).filter(|service| counts(service)).map(|service| service.subject().into()),
         );
@@ -235,8 +250,10 @@ pub(super) fn confine_stream<'a>(
     };
     let message = Message { reply: message.reply.filter(is_permitted), ..message };
     if !needs_scope(&message) {
-        // No answer can come back through a stream import, so a dead letter is an ordinary message beyond it.
-        let copy = without_conditions(message.headers()).map(|headers| Confined::Scoped {
+        // A dead letter is an ordinary message for an account whose confirmation cannot come back.
+        let is_one_way =
+            |_: &_| !message.reply.is_some_and(|reply| imports_service(importer, exporter, reply));
+        let copy = without_conditions(message.headers()).filter(is_one_way).map(|headers| Confined::Scoped {
             header_len: headers.len(),
             payload: [&headers, &message.payload[message.header_len..]].concat(),
         });
@@ -292,7 +309,7 @@ fn confine_to(bus: &Bus, message: &Message<'_>, patterns: &[Box<[u8]>]) -> Confi
 }
 
 /// The service import that a subscription stands for.
-fn service_of(subscription: &Subscription) -> Option<&ServiceImport<Sink>> {
+pub(super) fn service_of(subscription: &Subscription) -> Option<&ServiceImport<Sink>> {
     let Sink::Import(import) = &subscription.sink else { return None };
     if let Import::Service(service) = &**import { Some(service) } else { None }
 }

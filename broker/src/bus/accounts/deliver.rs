@@ -17,7 +17,7 @@ use routing::trace::DESTINATION;
 
 use super::{mqtt_copy, request_info};
 use crate::base::clock;
-use crate::bus::api_guard::{Verdict, needs_guard};
+use crate::bus::api_guard::needs_guard;
 use crate::bus::dispatch::Dispatch;
 use crate::bus::latency::{self, Failure, Measurement};
 use crate::bus::message_trace::{self, Trace};
@@ -136,7 +136,9 @@ impl<'c, 'd> Crossing<'c, 'd> {
         }
         let verdict = needs_guard(&subject, &message)
             .then(|| self.dispatch.guard_dead_letters(&subject, Some(&exporter)));
-        let Some(message) = verdict.as_ref().unwrap_or(&Verdict::Passed).admit(message) else { return true };
+        let Some(message) = verdict.as_ref().unwrap_or(&Confined::Unchanged).admit(message) else {
+            return true;
+        };
         let first = self.via.is_none().then_some(self.dispatch.origin);
         let confined = rights::confine_request(bus, &message, (&importer, &exporter), first);
         let Some(message) = confined.admit(message) else { return false };

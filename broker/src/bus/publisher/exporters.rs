@@ -5,8 +5,9 @@ use std::sync::Arc;
 use routing::random::Random;
 
 use super::Publisher;
-use crate::bus::accounts::deliver::{HOPS_MAX, Import};
-use crate::bus::{Account, Sink, Subscription};
+use crate::bus::accounts::deliver::HOPS_MAX;
+use crate::bus::rights::service_of;
+use crate::bus::{Account, Subscription};
 
 impl Publisher {
     /// The accounts that service imports lead a literal subject to, with the subject that it has in each.
@@ -29,9 +30,7 @@ struct Search<'a> {
 
 impl Search<'_> {
     fn follow(&mut self, services: &[Arc<Subscription>], subject: &[u8]) {
-        for subscription in services {
-            let Sink::Import(import) = &subscription.sink else { continue };
-            let Import::Service(service) = &**import else { continue };
+        for service in services.iter().filter_map(|own| service_of(own)) {
             if self.chain.len() >= HOPS_MAX || self.chain.contains(&service.export) {
                 continue;
             }

@@ -11,9 +11,10 @@ use routing::random::Random;
 
 use super::Publisher;
 use super::ingress::Addressing;
-use crate::bus::accounts::deliver::{HOPS_MAX, Import};
+use crate::bus::accounts::deliver::HOPS_MAX;
 use crate::bus::message_trace::Trace;
-use crate::bus::{Account, Client, Link, Message, Origin, Role, Sink, Subscription};
+use crate::bus::rights::service_of;
+use crate::bus::{Account, Client, Link, Message, Origin, Role, Subscription};
 
 /// How often a message that waits for its stream's next leader is tried again.
 pub const HOLD_POLL: Duration = Duration::from_millis(10);
@@ -150,8 +151,7 @@ impl Search<'_> {
     /// The account that holds the message after it has crossed one or more imports.
     fn follow(&mut self, services: &[Arc<Subscription>], subject: &[u8]) -> Option<Arc<Account>> {
         services.iter().find_map(|subscription| {
-            let Sink::Import(import) = &subscription.sink else { return None };
-            let Import::Service(service) = &**import else { return None };
+            let service = service_of(subscription)?;
             self.imports_left = self.imports_left.checked_sub(1)?;
             let exporter = service.exporter()?;
             let subject = service.target(&exporter, subject, self.random)?;

@@ -12,9 +12,10 @@ use super::Publisher;
 use super::holds::{Publication, Sender};
 use crate::bus::accounts::deliver::Crossing;
 use crate::bus::accounts::request_info;
-use crate::bus::api_guard::{Verdict, needs_guard};
+use crate::bus::api_guard::needs_guard;
 use crate::bus::dispatch::Dispatch;
 use crate::bus::message_trace::{self, Start, Trace};
+use crate::bus::rights::Confined;
 use crate::bus::routed_replies::{self, Prefix};
 use crate::bus::{Account, Leafnode, Link, Message, Origin, Restricted, latency};
 
@@ -226,9 +227,9 @@ impl Publisher {
         account: &Arc<Account>,
         origin: Origin<'_>,
         arrival: Arrival<'_>,
-    ) -> Verdict {
+    ) -> Confined {
         if !needs_guard(arrival.routed_by, &arrival.message) {
-            return Verdict::Passed;
+            return Confined::Unchanged;
         }
         self.guard_dead_letters(account, arrival.message, arrival.routed_by, origin)
     }
@@ -395,7 +396,7 @@ impl Publisher {
 #[inline]
 fn without_forbidden_reply<'a>(user: Restricted<'_>, link: &Link, arrival: Arrival<'a>) -> Arrival<'a> {
     let Some(reply) = arrival.message.reply else { return arrival };
-    if server_reply::matches(reply) || (!is_forbidden(user.account, reply) && user.may_reply_to(reply)) {
+    if server_reply::matches(reply) || (!is_forbidden(user.account, reply) && user.takes_reply(reply)) {
         return arrival;
     }
     // A response to any other subject could not have crossed the link.

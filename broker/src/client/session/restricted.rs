@@ -17,7 +17,7 @@ impl Session {
         let user =
             Restricted { bus: &self.service.bus, account, origin: Origin::Client(&self.client), permissions };
         let Publish { subject, reply, header_len, payload } = *publish;
-        if reply.is_some_and(|reply| !user.may_reply_to(reply)) {
+        if reply.is_some_and(|reply| !user.takes_reply(reply)) {
             return self.deny(Denied::Reply, publish);
         }
         match user.confine(&Message { subject, reply, header_len, payload }) {
@@ -32,7 +32,7 @@ impl Session {
                     held.payload = Some((payload, header_len));
                 }
             }
-            Confined::TooLarge => return self.deny(Denied::Subject, publish),
+            Confined::Refused => return self.deny(Denied::Subject, publish),
         }
         Flow::Continue
     }

@@ -186,6 +186,28 @@ fn a_service_is_for_what_is_published_here_and_not_for_what_peers_send() {
 }
 
 #[test]
+fn a_walk_over_the_services_visits_no_other_subscription() {
+    for others in [10, 100] {
+        let (a, b) = (account("A"), account("B"));
+        let sink = Sink::Import(Arc::new(Import::Service(service(&a, &b, ("req", "req"), Response::Single))));
+        for number in 0..others {
+            let other = Subscription::import(sink.clone(), format!("s.{number}").as_bytes(), None, b"");
+            a.interest.insert("A", &Arc::new(other)).unwrap();
+        }
+        let visits = || {
+            let mut count = 0;
+            a.interest.for_each_service(|_| count += 1);
+            count
+        };
+        let import = Arc::new(Subscription::service(sink, b"req"));
+        a.interest.insert("A", &import).unwrap();
+        assert_eq!(visits(), 1);
+        a.interest.remove("A", &import);
+        assert_eq!(visits(), 0);
+    }
+}
+
+#[test]
 fn subjects_of_services_are_carried_over_both_ways() {
     let (a, b) = (account("A"), account("B"));
     let mut random = Random::new(1);

@@ -9,6 +9,7 @@ mod holds;
 mod leaf;
 mod recent;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering};
 use std::time::Instant;
@@ -261,6 +262,8 @@ pub struct Interest<S> {
 
 struct Inner<S> {
     subscriptions: Sublist<Arc<Subscription<S>>>,
+    /// The subscriptions that were inserted for service imports, by their addresses in memory.
+    services: BTreeMap<usize, Arc<Subscription<S>>>,
     /// Apart from the subscriptions: a counter is no interest, here or for peers.
     counters: Sublist<Arc<AtomicU64>>,
     holds: Holds<S>,
@@ -284,6 +287,7 @@ impl<S> Default for Interest<S> {
     fn default() -> Self {
         let inner = Inner {
             subscriptions: Sublist::new(),
+            services: BTreeMap::new(),
             counters: Sublist::new(),
             holds: Holds::default(),
             peers: Peers::default(),
@@ -340,6 +344,9 @@ impl<S: Clone + PartialEq> Interest<S> {
         let queue = subscription.queue.as_deref();
         inner.subscriptions.insert(&subscription.subject, queue, Arc::clone(subscription))?;
         inner.loop_subjects += usize::from(subscription.is_loop_subject());
+        if subscription.side == Side::Service {
+            inner.services.insert(Arc::as_ptr(subscription).addr(), Arc::clone(subscription));
+        }
         if inner.holds.insert(subscription) {
             self.has_holds.store(true, Ordering::Release);
         }
@@ -378,6 +385,7 @@ impl<S: Clone + PartialEq> Interest<S> {
         let removed = inner.subscriptions.remove(&subscription.subject, queue, same).is_some();
         if removed {
             inner.loop_subjects -= usize::from(subscription.is_loop_subject());
+            inner.services.remove(&Arc::as_ptr(subscription).addr());
             if inner.holds.remove(subscription) {
                 self.has_holds.store(!inner.holds.is_empty(), Ordering::Release);
             }
@@ -500,6 +508,11 @@ impl<S: Clone + PartialEq> Interest<S> {
         let mut search = Search { accept, is_found: false };
         self.inner.read().subscriptions.matching(literal, &mut search);
         search.is_found
+    }
+
+    /// Visits the service imports, other than the deferred ones, at a cost that other subscriptions do not raise.
+    pub fn for_each_service(&self, visit: impl FnMut(&Arc<Subscription<S>>)) {
+        self.inner.read().services.values().for_each(visit);
     }
 
     /// Registers an observer for the lifetime of the account.

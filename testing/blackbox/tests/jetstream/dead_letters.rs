@@ -655,3 +655,21 @@ async fn a_stream_that_imports_the_letters_stores_them_like_other_messages() {
     until_letters(&mut js, 2, 0).await;
     audit.until("STREAM.INFO.AUDIT", "it has stored both", |info| info["state"]["last_seq"] == 2).await;
 }
+
+#[tokio::test]
+async fn a_stream_that_imports_the_letters_confirms_them_if_its_account_imports_the_acks() {
+    let accounts = "accounts {
+        A { jetstream: on, users: [{user: a, password: p}], exports: [{stream: dead.work}, {service: '$JS.ACK.>'}] }
+        B { jetstream: on, users: [{user: b, password: p}]
+            imports: [{stream: {account: A, subject: dead.work}}, {service: {account: A, subject: '$JS.ACK.>'}}] } }";
+    let server = Server::start(&testkit::Target::myelin(), &format!("{CONFIG}\n{accounts}")).await;
+    let (mut js, mut central) =
+        (JetStream::user(&server, "a", "p").await, JetStream::user(&server, "b", "p").await);
+    central.stream(json!({"name": "CENTRAL", "subjects": ["dead.>"]})).await;
+    create_queue(&mut js).await;
+    js.publish("work.a", "job").await;
+    let job = fetch_one(&mut js).await;
+    confirm(&mut js, &job, "+TERM").await;
+    until_letters(&mut js, 1, 0).await;
+    assert_eq!(central.ok("STREAM.INFO.CENTRAL", Value::Null).await["state"]["messages"], 1);
+}

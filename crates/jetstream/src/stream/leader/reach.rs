@@ -51,13 +51,23 @@ fn check(config: &StreamConfig, publish: &mut Publish, is_delivery: bool) -> Res
     let scopes = PublishScope::read_all(headers);
     let is_copy = is_delivery || reply.is_none() && header::find(headers, ORIGIN).is_some();
     let rolls_up_all = rolls_up_all(headers);
-    let is_dropped = |name: &[u8]| {
-        let reaches = name.starts_with(SCHEDULE_PREFIX)
+    let reaches = |name: &[u8]| {
+        name.starts_with(SCHEDULE_PREFIX)
             || name == b"Nats-Expected-Last-Subject-Sequence-Subject"
-            || (name == ROLLUP && rolls_up_all);
+            || (name == ROLLUP && rolls_up_all)
+    };
+    // The commit of an atomic batch would acknowledge this message as if those headers had counted.
+    if is_copy
+        && !is_delivery
+        && header::find(headers, b"Nats-Batch-Id").is_some()
+        && header::without(headers, reaches).is_some()
+    {
+        return Err(ErrorCode::BAD_REQUEST.into());
+    }
+    let is_dropped = |name: &[u8]| {
         // The empty answer to a message of a batch would acknowledge the delivery.
         name == publish_scope::NAME
-            || (is_copy && reaches)
+            || (is_copy && reaches(name))
             || (is_delivery && name.starts_with(b"Nats-Batch-"))
     };
     if let Some(kept) = header::without(headers, is_dropped) {
@@ -100,10 +110,10 @@ fn rolls_up_all(headers: &[u8]) -> bool {
     header::find(headers, ROLLUP).is_some_and(|value| value.eq_ignore_ascii_case(b"all"))
 }
 
-/// The headers of a message from a source. A roll-up of its origin must not remove messages that came from elsewhere.
+/// The headers of a message from a source. A roll-up of its origin must not remove messages that came from elsewhere,
+/// in this stream or in one that copies it.
 pub(super) fn sourced_headers(config: &StreamConfig, headers: &Bytes) -> Bytes {
     let is_shared = config.sources.len() + config.subjects.len() > 1;
-    let kept = (is_shared && config.allow_rollup_hdrs && rolls_up_all(headers))
-        .then(|| header::without(headers, |name| name == ROLLUP));
+    let kept = (is_shared && rolls_up_all(headers)).then(|| header::without(headers, |name| name == ROLLUP));
     kept.flatten().map_or_else(|| headers.clone(), Bytes::from)
 }

@@ -58,11 +58,17 @@ async fn a_roll_up_of_one_stream_does_not_erase_the_streams_that_get_a_copy() {
     let sources = json!([{"name": "JOBS"}, {"name": "MINE"}]);
     root.stream(json!({"name": "BOTH", "sources": sources, "allow_rollup_hdrs": true})).await;
     root.stream(json!({"name": "ONE", "sources": [{"name": "MINE"}], "allow_rollup_hdrs": true})).await;
-    assert_only_added(&mut root, "BOTH", "jobs.bolt.1").await;
+    root.stream(json!({"name": "PLAIN", "sources": sources})).await;
+    root.stream(json!({"name": "BEHIND", "sources": [{"name": "PLAIN"}], "allow_rollup_hdrs": true})).await;
+    for stream in ["BOTH", "BEHIND"] {
+        assert_only_added(&mut root, stream, "jobs.bolt.1").await;
+    }
     let mut acme = JetStream::user(&server, "acme", "p").await;
     assert_eq!(acme.publish_with("mine", &ALL, "x").await["seq"], 1);
     assert_only_added(&mut root, "JOBS", "jobs.acme.republished").await;
-    assert_only_added(&mut root, "BOTH", "mine").await;
+    for stream in ["BOTH", "BEHIND"] {
+        assert_only_added(&mut root, stream, "mine").await;
+    }
     acme.send("$JS.API.DIRECT.GET.MINE", "jobs.acme.got", "", r#"{"seq": 1}"#).await;
     assert_only_added(&mut root, "JOBS", "jobs.acme.got").await;
     acme.send("$JS.API.CONSUMER.MSG.NEXT.MINE.c", "jobs.acme.pulled", "", "1").await;
@@ -148,4 +154,30 @@ async fn a_copy_that_a_client_publishes_again_keeps_its_conditions() {
         ("Nats-Expected-Last-Subject-Sequence-Subject", "jobs.bolt.*"),
     ];
     assert_eq!(root.publish_with("jobs.bolt.2", &guarded, "x").await["error"]["err_code"], 10071);
+}
+
+#[tokio::test]
+async fn an_atomic_batch_is_not_acknowledged_without_the_guard_of_a_copy() {
+    let (_server, mut root) = start().await;
+    root.stream(json!({"name": "B", "subjects": ["b.*"], "allow_atomic": true})).await;
+    root.publish("b.taken", "x").await;
+    let guard = [
+        ("Nats-Expected-Last-Subject-Sequence", "0"),
+        ("Nats-Expected-Last-Subject-Sequence-Subject", "b.taken"),
+    ];
+    for (id, guard) in [("guarded", &guard[..]), ("plain", &[])] {
+        let place = |sequence| [("Nats-Batch-Id", id), ("Nats-Batch-Sequence", sequence)];
+        root.request("b.first", &headers(&place("1")), "x").await;
+        root.send(
+            "b.copy",
+            "",
+            &headers(&[&place("2"), &[("Nats-Stream", "JOBS")][..], guard].concat()),
+            "x",
+        )
+        .await;
+        let ack = root
+            .publish_with("b.last", &[&place("3"), &[("Nats-Batch-Commit", "1")][..]].concat(), "x")
+            .await;
+        assert_eq!(ack["error"].is_null(), guard.is_empty(), "{ack}");
+    }
 }

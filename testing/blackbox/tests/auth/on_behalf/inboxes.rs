@@ -13,6 +13,7 @@ const USERS: &str = r#"accounts {
     {user: root, password: p}
     {user: shop, password: p, permissions: {publish: [orders, "$JS.API.CONSUMER.CREATE.ORDERS"]}}
     {user: boxed, password: p, permissions: {publish: orders, subscribe: "_INBOX_boxed.>"}}
+    {user: router, password: p, permissions: {publish: orders, subscribe: api, allow_responses: true}}
     {user: admin, password: p, permissions: {publish: "$JS.API.>"}}
     {user: app, password: p, permissions: {subscribe: "_INBOX.>",
       publish: ["$KV.b.mine", "$O.files.>", "$JS.API.CONSUMER.CREATE.KV_b", "$JS.API.STREAM.PURGE.KV_b"]}}
@@ -116,4 +117,30 @@ async fn the_subject_of_a_stream_without_a_leader_is_no_inbox() {
     .await;
     assert!(accepts(&mut shop, "$KV.none.key").await);
     assert!(!accepts(&mut shop, "$KV.b.key").await);
+}
+
+#[tokio::test]
+async fn a_service_passes_a_request_on_as_often_as_it_may_answer_it() {
+    let (server, mut root) = start().await;
+    let mut router = Client::user(&server, "router", "p").await;
+    router.subscribe("api", "1").await;
+    let inbox = root.new_inbox();
+    assert!(!accepts(&mut router, &inbox).await);
+    root.send("api", &inbox, "", "x").await;
+    router.message().await;
+    assert_eq!([accepts(&mut router, &inbox).await, accepts(&mut router, &inbox).await], [true, false]);
+    assert!(root.client.message().await.payload.contains("ORDERS"));
+}
+
+#[tokio::test]
+async fn the_api_of_a_domain_is_no_inbox_of_a_source() {
+    let config = format!("jetstream {{ store_dir: \"%DIR%/js\", domain: S }}\n{USERS}");
+    let server = Server::start(&Target::myelin(), &config).await;
+    JetStream::user(&server, "root", "p")
+        .await
+        .stream(json!({"name": "KV_b", "subjects": ["$KV.b.>"]}))
+        .await;
+    let mut shop = Client::user(&server, "shop", "p").await;
+    assert!(accepts(&mut shop, "$JS.S.inbox").await);
+    assert!(!accepts(&mut shop, "$JS.S.API.$KV.b.key").await);
 }

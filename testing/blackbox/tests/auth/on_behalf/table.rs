@@ -351,3 +351,21 @@ async fn no_header_or_reply_subject_exceeds_the_senders_rights_across_a_route() 
     let [home, entry, _] = cluster.servers() else { unreachable!("there are three servers") };
     Box::pin(try_all(home, entry, &[Client, ServiceImport, UserOfImport, StreamImport])).await;
 }
+
+#[tokio::test]
+async fn no_header_or_reply_subject_exceeds_the_senders_rights_across_a_gateway() {
+    use Path::*;
+    let gateway = |name, remotes: &str| {
+        format!(
+            "gateway {{ name: {name}, listen: \"127.0.0.1:%GATEWAY_PORT%\", gateways: [{remotes}] }}\n{}",
+            accounts()
+        )
+    };
+    let config =
+        |at| format!("{}{}", if at == 0 { "server_tags: [streams]\n" } else { "" }, gateway("c1", ""));
+    let cluster = JetStreamCluster::start_with(&Target::myelin(), 2, config).await;
+    let remote = format!("{{name: c1, url: \"nats://{}\"}}", cluster[0].gateway_addr());
+    let entry =
+        Server::start(&Target::myelin(), &format!("server_name: w0\n{}", gateway("west", &remote))).await;
+    Box::pin(try_all(&cluster[0], &entry, &[Client, ServiceImport, UserOfImport, StreamImport])).await;
+}
