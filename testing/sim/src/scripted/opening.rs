@@ -14,10 +14,17 @@ const STREAMS: [&str; 6] = ["A", "B", "C", "D", "E", "F"];
 /// Restarts server 0 with slow openings. Each stream has the jobs `1`, which is running, and `2`. Returns one that is still
 /// opening, and the ack subject of its running job.
 fn restarted(servers: usize) -> (Testbed, &'static str, String) {
-    let mut bed = Testbed::with(servers, 1, |config, _| config.recovery_patience = Duration::ZERO);
+    let mut bed = Testbed::with(servers, 1, |config, _| {
+        (config.recovery_patience, config.domain) = (Duration::ZERO, Some("d".to_owned()))
+    });
     let acks = STREAMS.map(|stream| {
         let tags = Vec::from_iter((servers > 1).then(|| server_name(0)));
-        bed.create_stream(stream, 1, json!({"allow_direct": true, "placement": {"tags": tags}}));
+        let subjects = [format!("{stream}.>"), format!("$KV.{stream}.>")];
+        bed.create_stream(
+            stream,
+            1,
+            json!({"subjects": subjects, "allow_direct": true, "placement": {"tags": tags}}),
+        );
         let config = json!({"durable_name": "W", "ack_policy": "explicit", "ack_wait": 600 * SECOND});
         bed.api(
             0,
@@ -70,6 +77,14 @@ fn they_wait_until_the_stream_is_open() {
         let info = bed.api(0, ACCOUNT, &format!("CONSUMER.INFO.{stream}.W"), "");
         assert_eq!(info["ack_floor"]["stream_seq"], 1, "{info}");
     }
+}
+
+#[test]
+fn a_put_under_the_domain_prefix_waits_too() {
+    let (mut bed, stream, _) = restarted(3);
+    let put = bed.send(0, ACCOUNT, Message::new(format!("$JS.d.API.$KV.{stream}.key"), "value"));
+    bed.run_for(21 * SECOND);
+    assert!(answers(&bed, put).concat().contains(r#""seq":3"#), "{:?}", answers(&bed, put));
 }
 
 #[test]

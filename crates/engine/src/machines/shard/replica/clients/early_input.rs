@@ -11,7 +11,7 @@ use api::jetstream::staging::is_staged;
 use budget::Queue;
 
 use super::early_pulls::EarlyPulls;
-use super::interest::{SYSTEM_QUEUE, ack_subjects, direct_subjects, pull_subjects};
+use super::interest::{SYSTEM_QUEUE, ack_subjects, direct_subjects, domain_subjects, pull_subjects};
 use crate::base::mailbox::Weighted;
 use crate::directory::StreamEntry;
 use crate::machines::shard::addressee::Addressee;
@@ -24,7 +24,7 @@ pub(in crate::machines::shard) struct EarlyInput {
     entry: Arc<StreamEntry>,
     /// The replica takes these over when it is open.
     pub(super) subscriptions: Subscriptions,
-    /// In a cluster: pulls and direct gets; and acks.
+    /// In a cluster: pulls, direct gets and a bucket's puts under the domain prefix; and acks.
     requests: [Subscriptions; 2],
     queue: Queue<ClientInput, 1>,
     pulls: EarlyPulls,
@@ -47,8 +47,9 @@ impl EarlyInput {
         if cx.shared.config.clustered {
             let (shared, names) = (&cx.shared, format!("{}.*", entry.name));
             let gets = direct_subjects(shared, asset.config.allow_direct.then_some(&entry.name));
+            let puts = domain_subjects(shared, &asset.config.subjects);
             let wanted = [
-                ([pull_subjects(shared, &names), gets].concat(), SYSTEM_QUEUE),
+                ([pull_subjects(shared, &names), gets, puts].concat(), SYSTEM_QUEUE),
                 (ack_subjects(&names), None),
             ];
             for (own, (subjects, queue)) in requests.iter_mut().zip(wanted) {

@@ -73,7 +73,7 @@ pub(super) fn ack_subjects(names: &str) -> Vec<String> {
 }
 
 /// The subjects of a bucket under the domain's prefix.
-fn domain_subjects(shared: &Shared, subjects: &[String]) -> Vec<String> {
+pub(super) fn domain_subjects(shared: &Shared, subjects: &[String]) -> Vec<String> {
     let Some(prefix) = api_prefixes(shared).nth(1) else { return Vec::new() };
     let buckets = subjects.iter().filter(|subject| BUCKETS.iter().any(|start| subject.starts_with(start)));
     buckets.map(|subject| format!("{prefix}{subject}")).collect()
