@@ -6,11 +6,7 @@ use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::client::{self, Request};
 use api::jetstream::request::Snapshot;
-use api::jetstream::stream::PubAck;
-use async_nats::{
-    Client, ConnectErrorKind, Event, HeaderMap, HeaderName, HeaderValue, RequestErrorKind, ServerAddr,
-    ServerError, StatusCode,
-};
+use async_nats::{Client, ConnectErrorKind, Event, HeaderMap, RequestErrorKind, ServerAddr, ServerError};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use serde::Deserialize;
@@ -148,48 +144,6 @@ impl ApiClient {
             }
         }
         Err(RequestError::Failed(format!("the backup ended after {bytes} bytes")))
-    }
-
-    /// Publishes a message once, and waits for the ack of `stream`. Other subscribers' answers are ignored. A message that
-    /// cannot be sent gets an API error with the code 400.
-    pub(crate) async fn publish(
-        &self,
-        stream: &str,
-        subject: &str,
-        headers: &[(&str, &str)],
-        body: Bytes,
-    ) -> Result<(), RequestError> {
-        let failed = |reason: &dyn std::fmt::Display| RequestError::Failed(reason.to_string());
-        let unfit = |reason: &dyn std::fmt::Display| {
-            RequestError::Api(ApiError { description: reason.to_string(), ..ErrorCode::BAD_REQUEST.into() })
-        };
-        let mut block = HeaderMap::new();
-        for (name, value) in headers {
-            block.append(
-                name.parse::<HeaderName>().map_err(|error| unfit(&error))?,
-                value.trim().parse::<HeaderValue>().map_err(|error| unfit(&error))?,
-            );
-        }
-        let (inbox, denial) = (self.client.new_inbox(), await_denial(self.violations.subscribe(), subject));
-        let mut answers = self.client.subscribe(inbox.clone()).await.map_err(|error| failed(&error))?;
-        let sent = self.client.publish_with_reply_and_headers(subject.to_owned(), inbox, block, body);
-        sent.await.map_err(|error| unfit(&error))?;
-        let ack = async {
-            while let Some(answer) =
-                answers.next().await.filter(|own| own.status != Some(StatusCode::NO_RESPONDERS))
-            {
-                match serde_json::from_slice(&answer.payload) {
-                    Ok(PubAck { error: Some(error), .. }) => return Err(RequestError::Api(error)),
-                    Ok(PubAck { stream: from, seq: 1.., .. }) if from == stream => return Ok(()),
-                    _ => {}
-                }
-            }
-            Err(failed(&format_args!("stream {stream:?} has no leader")))
-        };
-        tokio::select! {
-            result = tokio::time::timeout(REQUEST_TIMEOUT * ATTEMPTS, ack) => result.map_err(|_| failed(&"no ack in time"))?,
-            text = denial => Err(RequestError::Denied(text)),
-        }
     }
 
     /// Sends a request, which must be safe to repeat.

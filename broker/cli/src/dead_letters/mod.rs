@@ -3,22 +3,18 @@
 //! The server does the work, a page per request. The command can be killed and repeated at any point.
 
 mod elsewhere;
-mod plain_requests;
-mod target;
 
 use std::cmp::Reverse;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use api::error::jetstream::ErrorCode;
 use api::jetstream::dead_letters::{Action, Filter, Group, HEADER, Page, Summary};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use serde_json::json;
 
-use self::plain_requests::PlainRequests;
 use crate::command::output::{Progress, counted, printable, table};
-use crate::command::{self, ApiClient, Endpoint, RequestError, SERVERS, Usage, print, print_note, time};
+use crate::command::{self, ApiClient, Endpoint, SERVERS, Usage, print, print_note, time};
 use crate::loader::Loader;
 
 /// The pause before a page that had to wait is requested again.
@@ -168,22 +164,21 @@ fn filter(matches: &ArgMatches) -> Result<Filter, Usage> {
 /// An action that deletes is limited to the letters that it has counted. A job that fails again is left to the next run.
 async fn execute(client: &ApiClient, options: &Options, total: &mut Page) -> Result<(), String> {
     let mut filter = options.filter.clone();
-    let pages = &mut Pages { client, stream: &options.stream, fallback: None };
     if options.action.deletes() {
         let mut found = Page::default();
-        add_pages(pages, options, Action::Count, filter.clone(), &mut found).await?;
+        add_pages(client, options, Action::Count, filter.clone(), &mut found).await?;
         if !options.is_json {
             print(&format!("{} to {}", counted(found.count, "dead letter"), options.action));
         }
         filter.start_seq = found.groups.first().map_or(found.end_seq + 1, |group| group.first_seq);
         (filter.end_seq, filter.limit) = (Some(found.end_seq), None);
     }
-    add_pages(pages, options, options.action, filter, total).await
+    add_pages(client, options, options.action, filter, total).await
 }
 
 /// Requests all pages and adds them to `total`, whose `end_seq` becomes the last sequence that they cover.
 async fn add_pages(
-    pages: &mut Pages<'_>,
+    client: &ApiClient,
     options: &Options,
     action: Action,
     mut filter: Filter,
@@ -191,7 +186,8 @@ async fn add_pages(
 ) -> Result<(), String> {
     let (mut progress, mut advanced_at) = (Progress::new(), Instant::now());
     loop {
-        let page = pages.request(action, &filter).await?;
+        let (path, body) = (action.path(&options.stream), json!(filter).to_string());
+        let page: Page = client.request_with(&path, Some((HEADER, action.as_str())), body.into()).await?;
         total.republished |= page.republished;
         page.letters.iter().for_each(|letter| list(options, letter));
         (total.count, total.end_seq) =
@@ -218,30 +214,6 @@ async fn add_pages(
             );
             progress.show(line.trim_end().to_owned());
         }
-    }
-}
-
-/// Requests pages from the servers, until one of them turns out to be too old.
-struct Pages<'a> {
-    client: &'a ApiClient,
-    stream: &'a str,
-    fallback: Option<PlainRequests<'a>>,
-}
-
-impl Pages<'_> {
-    async fn request(&mut self, action: Action, filter: &Filter) -> Result<Page, RequestError> {
-        // A server without these requests takes the filter for an invalid get or delete.
-        const TOO_OLD: [ErrorCode; 3] =
-            [ErrorCode::INVALID_JSON, ErrorCode::BAD_REQUEST, ErrorCode::FEATURE_NOT_SUPPORTED];
-        if self.fallback.is_none() {
-            let (path, body) = (action.path(self.stream), json!(filter).to_string());
-            match self.client.request_with(&path, Some((HEADER, action.as_str())), body.into()).await {
-                Err(RequestError::Api(error)) if TOO_OLD.iter().any(|code| code.is(&error)) => {}
-                answer => return answer,
-            }
-        }
-        let fallback = self.fallback.get_or_insert_with(|| PlainRequests::new(self.client, self.stream));
-        Box::pin(fallback.page(action, filter)).await
     }
 }
 
