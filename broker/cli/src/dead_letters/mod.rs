@@ -164,8 +164,8 @@ fn filter(matches: &ArgMatches) -> Result<Filter, Usage> {
 /// An action that deletes is limited to the letters that it has counted. A job that fails again is left to the next run.
 async fn execute(client: &ApiClient, options: &Options, total: &mut Page) -> Result<(), String> {
     let mut filter = options.filter.clone();
+    let mut found = Page::default();
     if options.action.deletes() {
-        let mut found = Page::default();
         add_pages(client, options, Action::Count, filter.clone(), &mut found).await?;
         if !options.is_json {
             print(&format!("{} to {}", counted(found.count, "dead letter"), options.action));
@@ -173,7 +173,16 @@ async fn execute(client: &ApiClient, options: &Options, total: &mut Page) -> Res
         filter.start_seq = found.groups.first().map_or(found.end_seq + 1, |group| group.first_seq);
         (filter.end_seq, filter.limit) = (Some(found.end_seq), None);
     }
-    add_pages(client, options, options.action, filter, total).await
+    add_pages(client, options, options.action, filter, total).await?;
+    let seen = total.count + total.kept.iter().map(|group| group.count).sum::<u64>();
+    if found.count > seen && total.kept.len() < GROUPS_MAX {
+        print_note(&format!(
+            "{} left the stream uncounted: by a request that was repeated because its answer was late, by another \
+             client, or by the stream's limits",
+            counted(found.count - seen, "dead letter")
+        ));
+    }
+    Ok(())
 }
 
 /// Requests all pages and adds them to `total`, whose `end_seq` becomes the last sequence that they cover.

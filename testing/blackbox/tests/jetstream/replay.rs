@@ -225,6 +225,22 @@ async fn a_dead_letter_stays_if_its_republish_would_lose_a_message() {
 }
 
 #[tokio::test]
+async fn the_command_reports_the_letters_that_left_without_being_counted() {
+    let Some((server, mut js)) = failed_queue(3).await else { return };
+    js.until("STREAM.INFO.DEAD", "it has the dead letters", |info| info["state"]["messages"] == 3).await;
+    js.ok("STREAM.UPDATE.WORK", queue(json!({"max_msgs": 1, "discard": "new"}))).await;
+    let interfere = async {
+        js.until("STREAM.INFO.WORK", "the first job is back", |info| info["state"]["messages"] == 1).await;
+        js.ok("STREAM.MSG.DELETE.DEAD", json!({"seq": 3})).await;
+        js.ok("STREAM.UPDATE.WORK", queue(json!({}))).await;
+    };
+    tokio::join!(
+        expect(&server, "replay DEAD --republish", 0, "1 dead letter left the stream uncounted"),
+        interfere
+    );
+}
+
+#[tokio::test]
 async fn large_unread_messages_are_not_taken_for_average_ones() {
     let Some((server, mut js)) = failed_queue(1).await else { return };
     js.stream(json!({"name": "LOG", "max_bytes": 25_000})).await;
