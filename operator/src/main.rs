@@ -1,6 +1,6 @@
 //! `myelin-operator`: reads the command line, becomes leader, runs the controllers until it is told to stop.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -64,13 +64,14 @@ async fn run() -> anyhow::Result<ExitCode> {
 
 /// Prints the manifest, and the notes to standard error. Fails if the manifest has to be edited.
 fn convert_values(file: Option<&Path>, name: &str) -> anyhow::Result<ExitCode> {
-    let text = match file {
+    let mut bytes = Vec::new();
+    match file {
         Some(path) => {
-            std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?
+            bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
         }
-        None => std::io::read_to_string(std::io::stdin()).context("cannot read standard input")?,
-    };
-    let conversion = convert::convert(&text, name)?;
+        None => _ = std::io::stdin().read_to_end(&mut bytes).context("cannot read standard input")?,
+    }
+    let conversion = convert::convert(bytes, name)?;
     std::io::stdout().write_all(conversion.manifest()?.as_bytes())?;
     for note in &conversion.notes {
         writeln!(std::io::stderr(), "{note}")?;

@@ -12,6 +12,7 @@ mod tests;
 mod values;
 mod workload;
 
+use config::lang::{INVALID_BYTES, decode_bytes};
 use crd::NatsClusterSpec;
 use crd::nats_cluster::validate::{SpecError, validate};
 use draft::Draft;
@@ -28,6 +29,9 @@ const FOREIGN_KEYS: [&str; 7] =
 /// Why values cannot be converted at all.
 #[derive(Debug, thiserror::Error)]
 pub enum ConvertError {
+    /// This line has bytes of another encoding, which could be part of a password.
+    #[error("line {0} is not valid UTF-8 or UTF-16: save the values as UTF-8")]
+    Encoding(usize),
     /// The input cannot be parsed, or the output cannot be written.
     #[error("invalid YAML: {0}")]
     Yaml(String),
@@ -68,9 +72,9 @@ impl Conversion {
 /// Converts a `values.yaml` into a NatsCluster called `name`. The values may also be those of a parent chart.
 ///
 /// # Errors
-/// If the text is not the values of the chart.
-pub fn convert(text: &str, name: &str) -> Result<Conversion, ConvertError> {
-    let (values, notes) = parse(text)?;
+/// If the file is not the values of the chart.
+pub fn convert(file: impl AsRef<[u8]>, name: &str) -> Result<Conversion, ConvertError> {
+    let (values, notes) = parse(&decode_bytes(file.as_ref()))?;
     let mut draft = Draft {
         name: name.to_owned(),
         values,
@@ -106,6 +110,9 @@ pub fn convert(text: &str, name: &str) -> Result<Conversion, ConvertError> {
 }
 
 fn parse(text: &str) -> Result<(Values, Vec<String>), ConvertError> {
+    if let Some(index) = text.lines().position(|line| line.contains(INVALID_BYTES)) {
+        return Err(ConvertError::Encoding(index + 1));
+    }
     // As in Helm, the last duplicate key wins. A snippet in an error could show a password. The chart's own file has
     // more comments in a row than the parser would buffer.
     let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins, with_snippet: false, emit_comments: false };

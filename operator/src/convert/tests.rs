@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{Conversion, ConvertError, convert};
 
 fn run(values: &Value) -> (Value, Conversion) {
-    let conversion = convert(&values.to_string(), "demo").unwrap();
+    let conversion = convert(values.to_string(), "demo").unwrap();
     (conversion.objects.last().unwrap()["spec"].clone(), conversion)
 }
 
@@ -27,6 +27,23 @@ fn omitted_values_get_the_defaults_of_the_chart() {
         (&spec["replicas"], &spec["jetstream"]),
         (&json!(3), &json!({ "memoryStore": { "maxSize": 0 } }))
     );
+}
+
+#[test]
+fn values_may_be_in_utf_16_but_in_no_code_page() {
+    let text = "config:\r\n  merge:\r\n    authorization: {user: a, password: Büro}\r\n";
+    let (expected, marked) = (convert(text, "demo").unwrap().objects, format!("\u{feff}{text}"));
+    assert!(expected[0].to_string().contains("Büro"), "{expected:?}");
+    for file in [
+        Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes)),
+        Vec::from_iter(marked.encode_utf16().flat_map(u16::to_be_bytes)),
+        Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes)),
+        marked.into_bytes(),
+    ] {
+        assert_eq!(convert(file, "demo").unwrap().objects, expected);
+    }
+    let latin_1 = Vec::from_iter(text.chars().map(|character| u8::try_from(character).unwrap()));
+    assert!(matches!(convert(latin_1, "demo"), Err(ConvertError::Encoding(3))));
 }
 
 #[test]
@@ -164,7 +181,7 @@ fn a_manifest_that_wraps_values_is_refused() {
         [("helm.toolkit.fluxcd.io/v2", "HelmRelease"), ("argoproj.io/v1alpha1", "Application")]
     {
         let manifest = json!({ "apiVersion": version, "kind": kind, "spec": { "values": { "config": {} } } });
-        let result = convert(&manifest.to_string(), "demo");
+        let result = convert(manifest.to_string(), "demo");
         assert!(matches!(result, Err(ConvertError::Manifest(named)) if named == kind));
     }
 }

@@ -21,40 +21,21 @@ pub(crate) use repetition::check_replacement;
 pub use value::{Entry, Kind, Map, Value};
 
 /// Stands for bytes that cannot be decoded. It is a Unicode noncharacter, and is allowed only in comments.
-const INVALID_BYTES: char = '\u{fdd0}';
+pub const INVALID_BYTES: char = '\u{fdd0}';
 
-/// Converts a file's bytes for [`Source::read`]. They are UTF-8 or UTF-16, with or without a byte order mark.
-/// Invalid sequences are marked so that the parser can locate them.
+/// Decodes a file that a user supplies: UTF-8 or UTF-16, with or without a byte order mark. Invalid sequences become
+/// [`INVALID_BYTES`], so that a parser can locate them.
 pub fn decode_bytes(bytes: &[u8]) -> String {
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
-        // Text has no NUL, so this is the upper half of an ASCII character.
-        [1..0x80, 0, ..] => decode_utf16(bytes, u16::from_le_bytes),
-        [0, 1..0x80, ..] => decode_utf16(bytes, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] => decode_utf8(rest),
-        _ => decode_utf8(bytes),
+    // Text has no NUL, so one is the upper half of an ASCII character. A byte order mark overrides this choice.
+    let encoding = match bytes {
+        [1..0x80, 0, ..] => encoding_rs::UTF_16LE,
+        [0, 1..0x80, ..] => encoding_rs::UTF_16BE,
+        _ => encoding_rs::UTF_8,
+    };
+    match encoding.decode(bytes) {
+        (text, _, true) => text.replace(char::REPLACEMENT_CHARACTER, &INVALID_BYTES.to_string()),
+        (text, _, false) => text.into_owned(),
     }
-}
-
-fn decode_utf8(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        text.push_str(chunk.valid());
-        if !chunk.invalid().is_empty() {
-            text.push(INVALID_BYTES);
-        }
-    }
-    text
-}
-
-fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
-    let (pairs, rest) = bytes.as_chunks();
-    let characters = char::decode_utf16(pairs.iter().copied().map(unit));
-    characters
-        .map(|character| character.unwrap_or(INVALID_BYTES))
-        .chain(rest.iter().map(|_| INVALID_BYTES))
-        .collect()
 }
 
 /// Where the language finds files and the environment.

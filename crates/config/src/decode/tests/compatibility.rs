@@ -32,6 +32,7 @@ fn unusual_spellings_equal_the_plain_ones() {
     let cases: &[(&[u8], &str, &str)] = &[
         (b"# a\rauthorization { token: t } // b\rport: 7\r", "", "authorization { token: t }, port: 7"),
         (b"# Gr\xf6\xdfe\nport: 7", "", "port: 7"),
+        (b"authorization { token: '\xef\xbf\xbd' }", "", "authorization { token: '\u{fffd}' }"),
         (b"port: 7\n}\n", "", "port: 7"),
         (b"include '/more'", "", "port: 7"),
         (b"authorization { timeout: 0 }", "", "authorization {}"),
