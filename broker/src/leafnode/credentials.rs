@@ -17,9 +17,8 @@ pub(super) async fn present(remote: &LeafRemote, url: &LeafUrl, nonce: &str) -> 
         let text = tokio::task::spawn_blocking(|| text_file::read(owned)).await;
         let text = text.map_err(std::io::Error::other).flatten();
         let text = text.map_err(|error| format!("cannot read the credentials file {path:?}: {error}"))?;
-        // A file that holds only a seed must not be sent in place of the JWT.
-        let token = Some(jwt::creds::jwt(&text)).filter(|token| jwt::UserClaims::decode(token).is_ok());
-        let (token, key) = (token.zip(jwt::creds::key_pair(&text)))
+        let (token, key) = jwt::creds::login(&text)
+            .filter(|(token, _)| jwt::UserClaims::decode(token).is_ok())
             .ok_or_else(|| format!("the credentials file {path:?} must hold a user JWT and its seed"))?;
         (connect.jwt, connect.sig) = (token.to_owned(), sign(&key, nonce)?);
     } else if let Some(seed) = &remote.nkey {

@@ -13,6 +13,11 @@ pub fn key_pair(text: &str) -> Option<KeyPair> {
     text.lines().map(trim).filter(is_seed).find_map(|seed| KeyPair::from_seed(seed).ok())
 }
 
+/// The JWT and the key in a `.creds` file. A seed is never returned in place of the JWT, which is sent to the server.
+pub fn login(text: &str) -> Option<(&str, KeyPair)> {
+    blocks(text).next().filter(|token| key_pair(token).is_none()).zip(key_pair(text))
+}
+
 /// The text of a `.jwt` file. `kind` is the token's type, such as `account`.
 pub fn decorate(kind: &str, token: &str) -> String {
     block(&format!("NATS {} JWT", kind.to_ascii_uppercase()), token)

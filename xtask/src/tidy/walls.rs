@@ -40,7 +40,7 @@ const ROOMS: &[Room] = &[
     Room { name: "crd", uses: &["subject", "api"], tests_use: &[] },
     Room {
         name: "cli",
-        uses: &["subject", "api", "config", "store", "jetstream", "backup", "engine"],
+        uses: &["subject", "api", "jwt", "config", "store", "jetstream", "backup", "engine"],
         tests_use: &[],
     },
     Room {

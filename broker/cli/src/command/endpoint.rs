@@ -1,8 +1,9 @@
 //! The flags that say how a command reaches its servers.
 
+use std::future::ready;
 use std::path::{Path, PathBuf};
 
-use async_nats::{ConnectOptions, ServerAddr};
+use async_nats::{AuthError, ConnectOptions, ServerAddr};
 use clap::{Arg, ArgAction, ArgMatches, value_parser};
 use config::options::{Certificate, Tls};
 use percent_encoding::percent_decode_str;
@@ -156,8 +157,10 @@ pub(super) fn connect_options(
         None => {}
     }
     if let Some(path) = &endpoint.creds {
-        let invalid = |_| format!("{} does not hold a user JWT and its seed", path.display());
-        options = options.credentials(&read("creds", path)?).map_err(invalid)?;
+        let text = read("creds", path)?;
+        let (token, key) = jwt::creds::login(&text)
+            .ok_or_else(|| format!("{} does not hold a user JWT and its seed", path.display()))?;
+        options = options.jwt(token.to_owned(), move |nonce| ready(key.sign(&nonce).map_err(AuthError::new)));
     }
     if let Some(path) = &endpoint.nkey {
         let text = read("nkey", path)?;

@@ -117,6 +117,20 @@ fn credentials_files_are_read_and_written() {
 }
 
 #[test]
+fn a_login_ignores_blanks_around_lines_and_needs_both_parts() {
+    let (user, creds) = (token("user"), token("creds"));
+    let seed = jwt::creds::key_pair(&creds).unwrap().seed().unwrap();
+    for text in [creds.replace('\n', " \t\r\n"), creds.replace('\n', "\n  "), creds.trim_end().to_owned()] {
+        let (token, key) = jwt::creds::login(&text).unwrap();
+        assert_eq!((token, key.seed().unwrap()), (user.as_str(), seed.clone()));
+    }
+    let (only_jwt, only_seed) = (jwt::creds::decorate("user", &user), jwt::creds::decorate("user", &seed));
+    for text in [format!("{only_seed}{only_jwt}"), format!("{user}\n{seed}"), only_jwt, only_seed, seed] {
+        assert!(jwt::creds::login(&text).is_none());
+    }
+}
+
+#[test]
 fn encoding_computes_the_same_id() {
     let key = jwt::creds::key_pair(&token("creds")).unwrap();
     let theirs = GenericClaims::decode(&token("generic_by_user")).unwrap();

@@ -91,9 +91,10 @@ async fn user_jwts_nkeys_and_client_certificates_work() {
         ("--to-key", path(&new, "own-key.pem")),
         ("--to-ca", path(&new, "ca.pem")),
     ];
-    // Each file gets another of the encodings that Windows programs use.
-    for (index, (_, file)) in files.iter().enumerate() {
-        let text = std::fs::read_to_string(file).unwrap();
+    // Each file gets another of the encodings that Windows programs use. The creds file also gets blanks at its line ends.
+    for (index, (flag, file)) in files.iter().enumerate() {
+        let line_end = if *flag == "--from-creds" { " \t\n" } else { "\n" };
+        let text = std::fs::read_to_string(file).unwrap().replace('\n', line_end);
         std::fs::write(file, &crate::cli::encodings::encodings(&text)[index % 4]).unwrap();
     }
     let mut arguments = vec!["--cutover", "--to-tls-first"];
