@@ -4,7 +4,9 @@ use std::fmt;
 use std::str::FromStr;
 
 use jiff::SignedDuration;
-use jiff::civil::{Date, DateTime};
+use jiff::civil::DateTime;
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::Offset;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::go;
@@ -93,85 +95,37 @@ impl<'de> Deserialize<'de> for Time {
     }
 }
 
-/// Takes `count` digits off the front.
-fn digits(rest: &mut &[u8], count: usize) -> Result<i64, &'static str> {
-    let Some((head, tail)) = rest.split_at_checked(count) else { return Err("too short") };
-    if !head.iter().all(u8::is_ascii_digit) {
-        return Err("digit expected");
-    }
-    *rest = tail;
-    Ok(head.iter().fold(0, |value, digit| value * 10 + i64::from(digit - b'0')))
-}
-
-/// Takes one fixed byte off the front.
-fn expect(rest: &mut &[u8], wanted: &[u8]) -> Result<u8, &'static str> {
-    match rest.split_first() {
-        Some((first, tail)) if wanted.contains(first) => {
-            *rest = tail;
-            Ok(*first)
-        }
-        _ => Err("separator expected"),
-    }
-}
-
-/// Reads the syntax that Go accepts, which differs from jiff's.
+/// Reads the forms that nats-server accepts. jiff checks the calendar, but its own syntax is both wider (no seconds,
+/// leap seconds, named zones) and narrower (an hour of one digit, a tenth digit of the fraction).
 fn parse(text: &str) -> Result<Time, &'static str> {
-    let mut rest = text.as_bytes();
-    let year = digits(&mut rest, 4)?;
-    expect(&mut rest, b"-")?;
-    let month = digits(&mut rest, 2)?;
-    expect(&mut rest, b"-")?;
-    let day = digits(&mut rest, 2)?;
-    let date =
-        Date::new(year as i16, month as i8, day as i8).ok().filter(|_| year > 0).ok_or("no such day")?;
-    expect(&mut rest, b"Tt")?;
-    // An hour of one digit and a comma before the fraction are no good form, but the reference takes them.
-    let hour = digits(&mut rest, 2).or_else(|_| digits(&mut rest, 1))?;
-    expect(&mut rest, b":")?;
-    let minute = digits(&mut rest, 2)?;
-    expect(&mut rest, b":")?;
-    let second = digits(&mut rest, 2)?;
-    if hour > 23 || minute > 59 || second > 59 {
-        return Err("no such time of day");
+    const FORM: &str = "expected RFC 3339, such as 2030-01-31T23:59:00Z";
+    let (date, rest) = text.split_once(['T', 't']).ok_or(FORM)?;
+    let (clock, zone) = rest.split_at(rest.find(['Z', 'z', '+', '-']).ok_or(FORM)?);
+    let (clock, fraction) = clock.split_once(['.', ',']).unwrap_or((clock, "0"));
+    let is_valid = has_shape(date, &["0000-00-00"])
+        && has_shape(clock, &["00:00:00", "0:00:00"])
+        && has_shape(zone, &["Z", "z", "+00:00", "-00:00"])
+        && !fraction.is_empty()
+        && fraction.bytes().all(|byte| byte.is_ascii_digit());
+    if !is_valid {
+        return Err(FORM);
     }
-    let nanos = parse_fraction(&mut rest)?;
-    let offset = parse_offset(&mut rest)?;
-    if !rest.is_empty() {
-        return Err("text after the zone");
+    if zone.len() > 1 && (&zone[1..3] > "23" || &zone[4..] > "59") {
+        return Err("the zone must be between -23:59 and +23:59");
     }
-    let seconds = date.duration_since(EPOCH.date()).as_secs() + hour * 3600 + minute * 60 + second - offset;
-    Ok(Time::from_unix_nanos(i128::from(seconds) * NANOS_PER_SECOND + i128::from(nanos)))
+    let text = format!("{date}T{clock:0>8}.{fraction:.9}{zone}");
+    let pieces =
+        Pieces::parse(&text).ok().filter(|pieces| pieces.date().year() > 0 && !clock.ends_with("60"));
+    let pieces = pieces.ok_or("no such day or time of day")?;
+    let local = pieces.date().to_datetime(pieces.time().unwrap_or_default()).duration_since(EPOCH);
+    let offset = pieces.to_numeric_offset().unwrap_or(Offset::UTC).duration_since(Offset::UTC);
+    Ok(Time::from_unix_nanos((local - offset).as_nanos()))
 }
 
-/// Nanoseconds of the fraction, zero without one. Digits after the ninth are read and dropped.
-fn parse_fraction(rest: &mut &[u8]) -> Result<i64, &'static str> {
-    if expect(rest, b".,").is_err() {
-        return Ok(0);
-    }
-    let count = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
-    if count == 0 {
-        return Err("digit expected");
-    }
-    let kept = count.min(9);
-    let value = digits(rest, kept)?;
-    *rest = &rest[count - kept..];
-    Ok((kept..9).fold(value, |value, _| value * 10))
-}
-
-/// Seconds the zone is ahead of UTC.
-fn parse_offset(rest: &mut &[u8]) -> Result<i64, &'static str> {
-    let sign = match expect(rest, b"Zz+-")? {
-        b'+' => 1,
-        b'-' => -1,
-        _ => return Ok(0),
-    };
-    let hours = digits(rest, 2)?;
-    expect(rest, b":")?;
-    let minutes = digits(rest, 2)?;
-    if hours > 23 || minutes > 59 {
-        return Err("no such zone");
-    }
-    Ok(sign * (hours * 3600 + minutes * 60))
+/// Whether the text equals one of the shapes, in which 0 stands for any digit.
+fn has_shape(text: &str, shapes: &[&str]) -> bool {
+    let shape = text.bytes().map(|byte| if byte.is_ascii_digit() { b'0' } else { byte });
+    shapes.iter().any(|wanted| shape.clone().eq(wanted.bytes()))
 }
 
 #[cfg(test)]
@@ -230,6 +184,21 @@ mod tests {
     }
 
     #[test]
+    fn unusual_forms_of_nats_server_are_read() {
+        let time: Time = "2026-12-02T06:04:21.123456789Z".parse().unwrap();
+        assert_eq!("2026-12-02t6:04:21,1234567899z".parse(), Ok(time));
+    }
+
+    #[test]
+    fn a_zone_out_of_range_is_named() {
+        for zone in ["+24:00", "-24:00", "+00:60", "+99:00"] {
+            let error = format!("2026-01-01T00:00:00{zone}").parse::<Time>().unwrap_err().to_string();
+            assert!(error.ends_with("the zone must be between -23:59 and +23:59"), "{error}");
+        }
+        assert_eq!("2026-01-01T23:59:00+23:59".parse::<Time>(), "2026-01-01T00:00:00Z".parse());
+    }
+
+    #[test]
     fn times_outside_the_text_form_are_held_at_its_ends() {
         assert_eq!(text(i128::MIN), "0001-01-01T00:00:00Z");
         assert_eq!(text(i128::MAX), "9999-12-31T23:59:59.999999999Z");
@@ -249,6 +218,10 @@ mod tests {
             "2026-01-01T00:00:00Zx",
             "2026-01-01T00:00:00+1:00",
             "0000-01-01T00:00:00Z",
+            "2026-06-30T23:59:60Z",
+            "2026-01-01T00:00Z",
+            "2026-01-01T00:00:00+01",
+            "2026-01-01T00:00:00Z[UTC]",
         ] {
             assert!(text.parse::<Time>().is_err(), "{text}");
         }
