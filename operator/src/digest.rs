@@ -25,11 +25,7 @@ pub fn hash(parts: &[&str]) -> String {
 /// Lower-case hexadecimal digits.
 #[must_use]
 pub fn hex(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len() * 2);
-    for byte in bytes {
-        text.push_str(&format!("{byte:02x}"));
-    }
-    text
+    data_encoding::HEXLOWER.encode(bytes)
 }
 
 #[cfg(test)]

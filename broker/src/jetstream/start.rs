@@ -174,7 +174,7 @@ fn engine_config(
         is_linked: extension::is_linked(options),
         system_account: bus.accounts.system().map(|account| account.name().to_owned()),
         sync: interval.map_or(SyncPolicy::BeforeAck, SyncPolicy::Every),
-        sync_interval_text: interval.map(config::format_duration),
+        sync_interval_text: interval.map(api::duration::short_text),
         shards,
         buffered_messages_max: buffered_messages(jetstream, shards),
         buffered_bytes_max: buffered_bytes(shards.min(engine::HOME_SHARDS)),

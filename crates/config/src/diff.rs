@@ -5,9 +5,10 @@ mod login;
 
 use std::fmt::Debug;
 
+use api::duration::short_text;
+
 use crate::Secret;
 use crate::declaration::{Declared, Difference};
-use crate::duration::format_duration;
 use crate::key::ReloadClass;
 use crate::options::{
     Address, Backup, BatchLimits, Cipher, Cluster, Credentials, DEFAULT_SYSTEM_ACCOUNT, ExtensionHint,
@@ -355,7 +356,7 @@ impl Show for SyncMode {
     fn show(&self) -> String {
         match self {
             Self::Always => "always".into(),
-            Self::Interval(interval) => format_duration(*interval),
+            Self::Interval(interval) => short_text(*interval),
         }
     }
 }

@@ -1,11 +1,8 @@
-//! Durations as the reference server writes them: `300ms`, `1.5h`, `1h30m`.
+//! Reads durations in Go's syntax: `300ms`, `1.5h`, `1h30m`.
 
-use std::fmt::Write;
 use std::time::Duration;
 
 use api::duration::ParseError;
-
-const NANOS_PER_SECOND: u128 = 1_000_000_000;
 
 /// Reads a duration, with its sign.
 pub(crate) fn parse(text: &str) -> Result<(bool, Duration), String> {
@@ -24,44 +21,6 @@ pub fn parse_long_duration(text: &str) -> Result<Duration, String> {
     nanos
         .map(Duration::from_nanos)
         .ok_or_else(|| format!("{text:?} is not a duration such as 90s, 12h or 7d"))
-}
-
-/// Writes a duration: `2m0s`, `1.5s`, `300ms`.
-pub fn format_duration(duration: Duration) -> String {
-    let nanos = duration.as_nanos();
-    if nanos == 0 {
-        return "0s".into();
-    }
-    for (limit, scale, unit) in
-        [(1_000, 1, "ns"), (1_000_000, 1_000, "µs"), (NANOS_PER_SECOND, 1_000_000, "ms")]
-    {
-        if nanos < limit {
-            return format!("{}{unit}", decimal(nanos, scale));
-        }
-    }
-    let total_seconds = nanos / NANOS_PER_SECOND;
-    let (hours, minutes) = (total_seconds / 3600, total_seconds / 60 % 60);
-    let mut text = String::new();
-    // Writing to a string cannot fail.
-    if hours > 0 {
-        let _ = write!(text, "{hours}h");
-    }
-    if hours > 0 || minutes > 0 {
-        let _ = write!(text, "{minutes}m");
-    }
-    let _ = write!(text, "{}s", decimal(nanos % (60 * NANOS_PER_SECOND), NANOS_PER_SECOND));
-    text
-}
-
-/// `value / scale` without trailing zeros.
-fn decimal(value: u128, scale: u128) -> String {
-    let (whole, rest) = (value / scale, value % scale);
-    if rest == 0 {
-        return whole.to_string();
-    }
-    let width = scale.ilog10() as usize;
-    let digits = format!("{rest:0width$}");
-    format!("{whole}.{}", digits.trim_end_matches('0'))
 }
 
 #[cfg(test)]
@@ -121,7 +80,7 @@ mod tests {
             ("61.25s", "1m1.25s"),
         ] {
             let (_, duration) = parse(text).unwrap();
-            assert_eq!(format_duration(duration), expected);
+            assert_eq!(api::duration::short_text(duration), expected);
         }
     }
 }

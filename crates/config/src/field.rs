@@ -170,7 +170,7 @@ impl<'a> Field<'a> {
     pub(crate) fn strict_duration(&self, report: &mut Report) -> Option<Duration> {
         match self.signed_duration(report)? {
             (true, duration) => {
-                let shown = duration::format_duration(duration);
+                let shown = api::duration::short_text(duration);
                 let message = format!("invalid {} of -{shown}, it can not be negative", self.name());
                 report.error(&self.value.position, message);
                 None

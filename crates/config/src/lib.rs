@@ -23,7 +23,7 @@ mod validate;
 
 pub use diagnostic::{Diagnostic, Position};
 pub use diff::{Change, diff};
-pub use duration::{format_duration, parse_long_duration};
+pub use duration::parse_long_duration;
 pub use key::ReloadClass;
 pub use load::{Loaded, load, load_tree};
 pub use options::Options;

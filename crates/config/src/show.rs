@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::duration::format_duration;
+use api::duration::short_text;
 
 pub(crate) trait Show {
     fn show(&self) -> String;
@@ -22,7 +22,7 @@ show_as_displayed!(String, bool, u8, u16, u32, u64);
 
 impl Show for Duration {
     fn show(&self) -> String {
-        format_duration(*self)
+        short_text(*self)
     }
 }
 

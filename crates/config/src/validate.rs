@@ -4,9 +4,10 @@ mod imports;
 mod links;
 mod login;
 
+use api::duration::short_text;
+
 use crate::decode::{Places, check_advertise};
 use crate::diagnostic::Diagnostic;
-use crate::duration::format_duration;
 use crate::field::Report;
 use crate::options::{Cluster, Credentials, DEFAULT_SYSTEM_ACCOUNT, GLOBAL_ACCOUNT, Options, RoutePool};
 
@@ -83,8 +84,7 @@ impl Checker<'_> {
             self.warn("max_payload", message);
         }
         if lame_duck.grace_period >= lame_duck.duration {
-            let (grace, duration) =
-                (format_duration(lame_duck.grace_period), format_duration(lame_duck.duration));
+            let (grace, duration) = (short_text(lame_duck.grace_period), short_text(lame_duck.duration));
             let message = format!(
                 "lame duck grace period ({grace}) should be strictly lower than lame duck duration ({duration})"
             );

@@ -3,11 +3,13 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use api::duration::short_text;
+
 use super::Report;
 use crate::field::Field;
 use crate::options::{Backup, ObjectStorage, SecretSource, ServerSideEncryption, StorageCredentials};
 use crate::schema::Section;
-use crate::{Secret, format_duration, parse_long_duration};
+use crate::{Secret, parse_long_duration};
 
 const INTERVAL_DEFAULT: Duration = Duration::from_secs(60);
 const INTERVAL_MIN: Duration = Duration::from_secs(10);
@@ -86,7 +88,7 @@ impl Block<'_> {
         };
         let problem = match parsed.map(|duration| (duration, check(duration))) {
             Ok((duration, None)) => return duration,
-            Ok((duration, Some(remedy))) => format!(" of {}: {remedy}", format_duration(duration)),
+            Ok((duration, Some(remedy))) => format!(" of {}: {remedy}", short_text(duration)),
             Err(problem) => format!(": {problem}"),
         };
         report.error(&field.value.position, format!("invalid backup {name}{problem}"));

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use api::duration::short_text;
+
 use super::{Report, is_switched_off, set};
-use crate::duration::format_duration;
 use crate::field::Field;
 use crate::lang::Kind;
 use crate::options::{Ocsp, OcspCache, OcspMode, OcspPeer};
@@ -36,7 +37,7 @@ pub(super) fn stapling(field: &Field<'_>, report: &mut Report) -> Ocsp {
         if inner.name() == "allowed_clockskew" {
             set(&mut ocsp.allowed_clock_skew, inner.seconds(report));
             if ocsp.allowed_clock_skew > CLOCK_SKEW_MAX {
-                let skew = format_duration(ocsp.allowed_clock_skew);
+                let skew = short_text(ocsp.allowed_clock_skew);
                 report.error(
                     &inner.value.position,
                     format!("ocsp allowed_clockskew of {skew} is too long: use at most 5m"),

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use api::duration::short_text;
+
 use crate::declaration::options;
-use crate::duration::format_duration;
 use crate::field::{Field, Report, SIZE_MAX};
 
 const LAME_DUCK_DURATION_MIN: Duration = Duration::from_secs(30);
@@ -116,7 +117,7 @@ fn sub_tokens(field: &Field<'_>, report: &mut Report) -> Option<u8> {
 fn lame_duck_duration(field: &Field<'_>, report: &mut Report) -> Option<Duration> {
     let duration = field.strict_duration(report)?;
     if duration < LAME_DUCK_DURATION_MIN {
-        let shown = format_duration(duration);
+        let shown = short_text(duration);
         report.error(
             &field.value.position,
             format!("invalid lame_duck_duration of {shown}, minimum is 30 seconds"),

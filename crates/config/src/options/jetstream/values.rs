@@ -3,9 +3,9 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use crate::Secret;
 use crate::field::{Field, Report, shown};
 use crate::lang::Kind;
-use crate::{Secret, duration};
 
 /// When a publish is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -243,7 +243,7 @@ pub(super) fn sync_mode(field: &Field<'_>, report: &mut Report) -> Option<SyncMo
         "{} of {}: messages are acknowledged before they are synced, so a power loss can lose them; \
          remove the option to sync before every ack",
         field.written,
-        duration::format_duration(interval)
+        api::duration::short_text(interval)
     );
     report.warn(field.position, message);
     Some(SyncMode::Interval(interval))
