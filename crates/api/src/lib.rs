@@ -7,7 +7,6 @@ pub mod binary;
 pub mod duration;
 pub mod error;
 pub mod event;
-mod go;
 pub mod jetstream;
 pub mod json;
 pub mod monitor;

@@ -9,8 +9,6 @@ use jiff::fmt::temporal::Pieces;
 use jiff::tz::Offset;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::go;
-
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 /// A civil time, because jiff's `Timestamp` ends before the last day of year 9999.
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
@@ -90,8 +88,8 @@ impl Serialize for Time {
 
 impl<'de> Deserialize<'de> for Time {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text: std::borrow::Cow<'de, str> = go::named(deserializer, go::TIME)?;
-        text.parse().map_err(serde::de::Error::custom)
+        let text = Option::<String>::deserialize(deserializer)?;
+        text.map_or(Ok(Self::ZERO), |text| text.parse().map_err(serde::de::Error::custom))
     }
 }
 

@@ -38,8 +38,6 @@ pub const REPLAY_ID_PREFIX: &str = "replay:";
 pub const REPLAY_LANE_HEADER: &str = "Myelin-Replay-Lane";
 
 /// A policy with a fixed set of texts.
-///
-/// Reading is left to the derive, which a decoder may take over to answer unknown texts with its own words.
 macro_rules! policy {
     ($(#[$doc:meta])* $name:ident { $(#[$first_doc:meta])* $first:ident = $first_text:literal,
         $($(#[$variant_doc:meta])* $variant:ident = $text:literal,)* }) => {

@@ -1,19 +1,16 @@
 //! Bodies of requests.
-//!
-//! The names of the types on the wire appear in error texts, so each carries the one that clients know.
 
 use serde::{Deserialize, Serialize};
 
 use super::consumer::{ConsumerAction, ConsumerConfig, metadata_options};
 use super::stream::{Placement, StreamConfig, StreamState};
 use crate::duration::Nanos;
-use crate::go;
 use crate::optional::is_zero;
 use crate::time::Time;
 
 /// A request to create or update a stream.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "StreamConfigRequest")]
+#[serde(default)]
 pub struct StreamRequest {
     /// What the stream should be.
     #[serde(flatten)]
@@ -28,10 +25,9 @@ pub struct StreamRequest {
 
 /// Names or infos of streams, a page of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiStreamNamesRequest")]
+#[serde(default)]
 pub struct StreamNames {
     /// Entries to skip.
-    #[serde(deserialize_with = "go::int")]
     pub offset: i64,
     /// Only streams with a subject that matches.
     #[serde(skip_serializing_if = "is_zero")]
@@ -40,10 +36,9 @@ pub struct StreamNames {
 
 /// Infos of streams, a page of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiStreamListRequest")]
+#[serde(default)]
 pub struct StreamList {
     /// Entries to skip.
-    #[serde(deserialize_with = "go::int")]
     pub offset: i64,
     /// Only streams with a subject that matches.
     #[serde(skip_serializing_if = "is_zero")]
@@ -52,10 +47,9 @@ pub struct StreamList {
 
 /// Everything about a stream.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiStreamInfoRequest")]
+#[serde(default)]
 pub struct StreamInfoDetails {
     /// Subjects to skip.
-    #[serde(deserialize_with = "go::int")]
     pub offset: i64,
     /// List the sequences without a message.
     #[serde(skip_serializing_if = "is_zero")]
@@ -67,16 +61,15 @@ pub struct StreamInfoDetails {
 
 /// Names or infos of consumers, a page of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiConsumersRequest")]
+#[serde(default)]
 pub struct Consumers {
     /// Entries to skip.
-    #[serde(deserialize_with = "go::int")]
     pub offset: i64,
 }
 
 /// Remove many messages.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiStreamPurgeRequest")]
+#[serde(default)]
 pub struct Purge {
     /// Those before this sequence; zero for all.
     #[serde(skip_serializing_if = "is_zero")]
@@ -91,7 +84,7 @@ pub struct Purge {
 
 /// Remove one message.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiMsgDeleteRequest")]
+#[serde(default)]
 pub struct MsgDelete {
     /// Its sequence.
     pub seq: u64,
@@ -102,7 +95,7 @@ pub struct MsgDelete {
 
 /// Read messages.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiMsgGetRequest")]
+#[serde(default)]
 pub struct MsgGet {
     /// The one with this sequence, or the first from here on.
     #[serde(skip_serializing_if = "is_zero")]
@@ -114,10 +107,10 @@ pub struct MsgGet {
     #[serde(skip_serializing_if = "is_zero")]
     pub next_by_subj: String,
     /// Most messages.
-    #[serde(deserialize_with = "go::int", skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub batch: i64,
     /// Most bytes.
-    #[serde(deserialize_with = "go::int", skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub max_bytes: i64,
     /// The first from this time on.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -138,7 +131,7 @@ pub struct MsgGet {
 
 /// Send a copy of a stream.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiStreamSnapshotRequest")]
+#[serde(default)]
 pub struct Snapshot {
     /// Where the chunks go.
     pub deliver_subject: String,
@@ -146,10 +139,10 @@ pub struct Snapshot {
     #[serde(skip_serializing_if = "is_zero")]
     pub no_consumers: bool,
     /// Bytes of a chunk.
-    #[serde(deserialize_with = "go::int", skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub chunk_size: i64,
     /// Most bytes on their way.
-    #[serde(deserialize_with = "go::int", skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub window_size: i64,
     /// Check every message first.
     #[serde(rename = "jsck", skip_serializing_if = "is_zero")]
@@ -158,7 +151,7 @@ pub struct Snapshot {
 
 /// Make a stream from a copy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiStreamRestoreRequest")]
+#[serde(default)]
 pub struct Restore {
     /// What it should be.
     pub config: StreamConfig,
@@ -168,7 +161,7 @@ pub struct Restore {
 
 /// Take a stream from a server.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiStreamRemovePeerRequest")]
+#[serde(default)]
 pub struct RemovePeer {
     /// Name or identity of the server.
     pub peer: String,
@@ -176,7 +169,7 @@ pub struct RemovePeer {
 
 /// Move a stream from a server.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiStreamEvacuatePeerRequest")]
+#[serde(default)]
 pub struct EvacuatePeer {
     /// Name or identity of the server.
     pub peer: String,
@@ -184,7 +177,7 @@ pub struct EvacuatePeer {
 
 /// Removes a consumer's replica from a server.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiConsumerRemovePeerRequest")]
+#[serde(default)]
 pub struct ConsumerRemovePeer {
     /// Name or peer id of the server.
     pub peer: String,
@@ -192,7 +185,7 @@ pub struct ConsumerRemovePeer {
 
 /// Moves a consumer's replica off a server.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiConsumerEvacuatePeerRequest")]
+#[serde(default)]
 pub struct ConsumerEvacuatePeer {
     /// Name or peer id of the server.
     pub peer: String,
@@ -200,7 +193,7 @@ pub struct ConsumerEvacuatePeer {
 
 /// Let another server lead.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiLeaderStepdownRequest")]
+#[serde(default)]
 pub struct LeaderStepdown {
     /// Which.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -209,7 +202,7 @@ pub struct LeaderStepdown {
 
 /// Forget a server.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiMetaServerRemoveRequest")]
+#[serde(default)]
 pub struct ServerRemove {
     /// Its name.
     #[serde(rename = "peer")]
@@ -221,7 +214,7 @@ pub struct ServerRemove {
 
 /// Move everything from a server.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiMetaServerEvacuateRequest")]
+#[serde(default)]
 pub struct ServerEvacuate {
     /// Its name.
     #[serde(rename = "peer", skip_serializing_if = "is_zero")]
@@ -236,7 +229,7 @@ pub struct ServerEvacuate {
 
 /// Give up the earlier stores of a server, for its unreplicated streams. Myelin only.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiMetaServerRescueRequest")]
+#[serde(default)]
 pub struct ServerRescue {
     /// Its name.
     #[serde(rename = "peer")]
@@ -248,16 +241,15 @@ pub struct ServerRescue {
 
 /// Let fewer servers decide.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiMetaRescueRequest")]
+#[serde(default)]
 pub struct MetaRescue {
     /// How many are enough.
-    #[serde(deserialize_with = "go::int")]
     pub quorum_needed: i64,
 }
 
 /// Move a stream.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiMetaServerStreamMoveRequest")]
+#[serde(default)]
 pub struct StreamMove {
     /// Away from this server.
     #[serde(skip_serializing_if = "is_zero")]
@@ -275,7 +267,7 @@ pub struct StreamMove {
 
 /// Create or update a consumer.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "CreateConsumerRequest")]
+#[serde(default)]
 pub struct CreateConsumerRequest {
     /// Its stream.
     pub stream_name: String,
@@ -291,7 +283,7 @@ pub struct CreateConsumerRequest {
 
 /// Stop or resume deliveries.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiConsumerPauseRequest")]
+#[serde(default)]
 pub struct Pause {
     /// Until then; the zero time resumes them.
     pub pause_until: Time,
@@ -299,7 +291,7 @@ pub struct Pause {
 
 /// Let another client be pinned.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiConsumerUnpinRequest")]
+#[serde(default)]
 pub struct Unpin {
     /// Of this group.
     pub group: String,
@@ -307,7 +299,7 @@ pub struct Unpin {
 
 /// Set a consumer back.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiConsumerResetRequest")]
+#[serde(default)]
 pub struct Reset {
     /// To this sequence; zero for the last acknowledged one.
     #[serde(skip_serializing_if = "is_zero")]
@@ -316,16 +308,16 @@ pub struct Reset {
 
 /// Ask a pull consumer for messages.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "JSApiConsumerGetNextRequest")]
+#[serde(default)]
 pub struct Pull {
     /// How long the request may wait.
     #[serde(skip_serializing_if = "is_zero")]
     pub expires: Nanos,
     /// Most messages.
-    #[serde(deserialize_with = "go::int", skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub batch: i64,
     /// Most bytes.
-    #[serde(deserialize_with = "go::int", skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub max_bytes: i64,
     /// Only what is there.
     #[serde(skip_serializing_if = "is_zero")]
@@ -346,13 +338,13 @@ pub struct Pull {
     #[serde(skip_serializing_if = "is_zero")]
     pub id: String,
     /// Lower ones go first.
-    #[serde(deserialize_with = "go::int", skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub priority: i64,
 }
 
 /// Delay of a negative acknowledgement.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "ConsumerNakOptions")]
+#[serde(default)]
 pub struct NakOptions {
     /// How long to wait.
     pub delay: Nanos,

@@ -13,8 +13,8 @@
 //!
 //! A line with `<` is one message, in order. One that is the plain answer to the latest request is its payload; any other
 //! shows `[subscription] subject (reply) "header block" payload`. What differs from run to run stands as `<time>`,
-//! `<ns>`, `<nuid>` and so on ([`normal`]); everything else is compared byte for byte. Text after `#` at the beginning of
-//! a line is a remark.
+//! `<ns>`, `<nuid>` and so on ([`normal`]); everything else is compared byte for byte, except for Myelin's own
+//! [`wording`] of a JSON error. Text after `#` at the beginning of a line is a remark.
 //!
 //! | Step | Meaning |
 //! |---|---|
@@ -45,14 +45,16 @@ mod output;
 mod script;
 mod session;
 mod walkthrough;
+mod wording;
 
 use std::path::Path;
 
 use script::{Script, Step};
 use session::Session;
 pub use walkthrough::walk;
+use wording::differs_in_wording;
 
-use crate::target::{Target, Topology};
+use crate::target::{Kind, Target, Topology};
 
 /// Asks for recording.
 const WRITE_VARIABLE: &str = "MYELIN_TRANSCRIPTS";
@@ -66,7 +68,7 @@ pub async fn play(target: &Target, file: &Path, section: &str) {
     if is_recording() {
         record(&mut session, script, file).await;
     } else {
-        compare(&mut session, &script, section, target.topology).await;
+        compare(&mut session, &script, section, target).await;
     }
 }
 
@@ -95,10 +97,12 @@ async fn record(session: &mut Session, mut script: Script, file: &Path) {
     save(&script, file);
 }
 
-async fn compare(session: &mut Session, script: &Script, section: &str, topology: Topology) {
-    let is_cluster = topology != Topology::Single;
+async fn compare(session: &mut Session, script: &Script, section: &str, target: &Target) {
+    let is_cluster = target.topology != Topology::Single;
     let is_same = |seen: &String, expected: &String| {
-        seen == expected || is_cluster && without_api_counters(seen) == without_api_counters(expected)
+        seen == expected
+            || is_cluster && without_api_counters(seen) == without_api_counters(expected)
+            || target.kind == Kind::Myelin && differs_in_wording(seen, expected)
     };
     let mut mismatches = Vec::new();
     for step in &script.steps {

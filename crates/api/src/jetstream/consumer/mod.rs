@@ -15,7 +15,6 @@ use super::cluster::ClusterInfo;
 use super::policy;
 use super::stream::{Retention, StreamConfig};
 use crate::duration::Nanos;
-use crate::go;
 use crate::optional::is_zero;
 use crate::time::Time;
 
@@ -31,7 +30,6 @@ pub use validate::{
 
 policy! {
     /// Where a consumer begins.
-    #[serde(rename = "server.DeliverPolicy")]
     DeliverPolicy {
         /// At the oldest message.
         #[serde(alias = "undefined")]
@@ -51,7 +49,6 @@ policy! {
 
 policy! {
     /// How messages are acknowledged.
-    #[serde(rename = "server.AckPolicy")]
     AckPolicy {
         /// Not at all.
         None = "none",
@@ -66,7 +63,6 @@ policy! {
 
 policy! {
     /// How fast messages are delivered.
-    #[serde(rename = "server.ReplayPolicy")]
     ReplayPolicy {
         /// As fast as they are taken.
         Instant = "instant",
@@ -77,7 +73,6 @@ policy! {
 
 policy! {
     /// Which of the waiting clients is served.
-    #[serde(rename = "server.PriorityPolicy")]
     PriorityPolicy {
         /// Whoever asked first.
         None = "none",
@@ -92,7 +87,6 @@ policy! {
 
 policy! {
     /// What a request to create a consumer may do.
-    #[serde(rename = "server.ConsumerAction")]
     ConsumerAction {
         /// Make it, or change the one there is.
         CreateOrUpdate = "",
@@ -105,7 +99,7 @@ policy! {
 
 /// What a consumer is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "ConsumerConfig")]
+#[serde(default)]
 pub struct ConsumerConfig {
     /// Name of a consumer that outlives its clients.
     #[serde(skip_serializing_if = "is_zero")]
@@ -130,7 +124,7 @@ pub struct ConsumerConfig {
     #[serde(skip_serializing_if = "is_zero")]
     pub ack_wait: Nanos,
     /// Most deliveries of one message; below one without limit.
-    #[serde(deserialize_with = "go::int", skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub max_deliver: i64,
     /// How long the acknowledgement of each delivery is waited for.
     #[serde(skip_serializing_if = "is_zero")]
@@ -150,10 +144,10 @@ pub struct ConsumerConfig {
     #[serde(skip_serializing_if = "is_zero")]
     pub sample_freq: String,
     /// Most pull requests that may wait.
-    #[serde(deserialize_with = "go::int", skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub max_waiting: i64,
     /// Most messages that may wait for their acknowledgement; -1 without limit.
-    #[serde(deserialize_with = "go::int", skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub max_ack_pending: i64,
     /// Deliveries stop until their receiver answers.
     #[serde(skip_serializing_if = "is_zero")]
@@ -162,13 +156,13 @@ pub struct ConsumerConfig {
     #[serde(skip_serializing_if = "is_zero")]
     pub headers_only: bool,
     /// Most messages of one pull request.
-    #[serde(deserialize_with = "go::int", skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub max_batch: i64,
     /// Longest life of a pull request.
     #[serde(skip_serializing_if = "is_zero")]
     pub max_expires: Nanos,
     /// Most bytes of one pull request.
-    #[serde(deserialize_with = "go::int", skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub max_bytes: i64,
     /// Where a push consumer delivers to; empty for a pull consumer.
     #[serde(skip_serializing_if = "is_zero")]
@@ -183,7 +177,6 @@ pub struct ConsumerConfig {
     #[serde(skip_serializing_if = "is_zero")]
     pub inactive_threshold: Nanos,
     /// How many servers keep its state; zero for those of the stream.
-    #[serde(deserialize_with = "go::int")]
     pub num_replicas: i64,
     /// Its state is kept in memory.
     #[serde(skip_serializing_if = "is_zero")]
@@ -213,7 +206,7 @@ pub struct ConsumerConfig {
     #[serde(skip_serializing_if = "is_zero")]
     pub dead_letter_subject: String,
     /// Most messages of one subject that may wait for their acknowledgement; zero without limit. Not an option of the reference.
-    #[serde(deserialize_with = "go::int", skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub max_ack_pending_per_subject: i64,
     /// An [`OrderingKey`], to which that limit then applies. nats-server does not have this option.
     #[serde(skip_serializing_if = "is_zero")]
@@ -376,7 +369,7 @@ pub struct BusyKey {
 
 /// A point in the deliveries of a consumer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "SequenceInfo")]
+#[serde(default)]
 pub struct SequenceInfo {
     /// Counted in deliveries.
     pub consumer_seq: u64,

@@ -1,19 +1,11 @@
-//! Reading request bodies, with the error texts that clients know.
+//! Decodes request bodies by the rules of Go's JSON decoder, which clients of nats-server rely on.
 //!
-//! Names of members match without regard to case, `null` leaves a member as it is, and of members with one name
-//! the last counts. A body may hold several values, which are read over one another. In strict mode a member that the
-//! request does not have is an error. The first error in the order of the text is told.
+//! Field names match in any letter case, `null` is the zero value, and the last of repeated fields counts. A body may
+//! hold several objects, whose fields are merged. In strict mode an unknown field is an error.
 //!
-//! The length of a body is bounded by the largest message a server takes; nesting is bounded by [`DEPTH_MAX`], and only
-//! members that the request has are read recursively.
+//! serde_json checks the syntax. No tree is built, so unknown fields take no memory.
 
-mod parts;
-mod scan;
-mod time;
-mod type_name;
 mod value;
-
-use std::cell::Cell;
 
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -22,11 +14,9 @@ use super::request::StreamRequest;
 use super::stream::StreamConfig;
 use crate::ApiError;
 use crate::error::jetstream::ErrorCode;
-use value::{Context, Root};
+use value::{Body, Fault};
 
-pub use scan::DEPTH_MAX;
-
-/// Why a body was refused: the text without the words before it.
+/// Why a body was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct DecodeError(String);
@@ -34,6 +24,12 @@ pub struct DecodeError(String);
 impl From<DecodeError> for ApiError {
     fn from(error: DecodeError) -> Self {
         ErrorCode::INVALID_JSON.because(error.0)
+    }
+}
+
+impl From<serde_json::Error> for DecodeError {
+    fn from(error: serde_json::Error) -> Self {
+        Self(error.to_string())
     }
 }
 
@@ -51,7 +47,7 @@ pub enum Mode {
 /// # Errors
 /// When the body is not JSON, has members of the wrong type, or in strict mode members that the request does not have.
 pub fn decode<T: DeserializeOwned + Default>(body: &[u8], mode: Mode) -> Result<T, DecodeError> {
-    read(body, mode, None)
+    read(&String::from_utf8_lossy(body), mode, &[])
 }
 
 /// Reads a body that must be one value, and may have members that the request does not have.
@@ -59,7 +55,7 @@ pub fn decode<T: DeserializeOwned + Default>(body: &[u8], mode: Mode) -> Result<
 /// # Errors
 /// When the body is empty or not JSON, has members of the wrong type, or anything behind the value.
 pub fn decode_one<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
-    one_value(body, &Context { unknown_refused: false, pedantic: None })
+    one_value(&String::from_utf8_lossy(body))
 }
 
 /// Reads the body of a request to create or update a stream.
@@ -67,19 +63,19 @@ pub fn decode_one<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
 /// # Errors
 /// As those of [`decode`].
 pub fn stream_request(body: &[u8], mode: Mode) -> Result<StreamRequest, DecodeError> {
-    let pedantic = Cell::new(false);
-    let mut config: StreamConfig = read(body, mode, Some(&pedantic))?;
+    let text = String::from_utf8_lossy(body);
+    let mut config: StreamConfig = read(&text, mode, &["pedantic"])?;
+    let Flags { storage, pedantic } = all_values(&text, Mode::Lenient, &[])?;
     config.normalize_option_keys().map_err(DecodeError)?;
-    // What can be read as a configuration can be read as less.
-    let storage_given = read::<Named>(body, Mode::Lenient, None).is_ok_and(|named| named.storage.is_some());
-    Ok(StreamRequest { config, pedantic: pedantic.get(), storage_given })
+    Ok(StreamRequest { config, pedantic, storage_given: storage.is_some() })
 }
 
-/// Members whose presence counts.
+/// What a request for a stream says beyond its configuration.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Named {
+struct Flags {
     storage: Option<IgnoredAny>,
+    pedantic: bool,
 }
 
 /// Whether a body looks like an object or array; several endpoints pass over bodies that do not.
@@ -89,65 +85,42 @@ pub fn is_object_or_array(body: &[u8]) -> bool {
 
 /// Whether a body says nothing, as endpoints without options require: it is empty or an object without members.
 pub fn is_empty_request(body: &[u8]) -> bool {
-    if body.is_empty() {
-        return true;
-    }
-    let Ok(end) = scan::value(body, 0) else { return false };
-    let (value, rest) = body.split_at(end);
-    let Some(members) = value.trim_ascii().strip_prefix(b"{").and_then(|value| value.strip_suffix(b"}"))
-    else {
-        return false;
-    };
-    members.trim_ascii().is_empty() && rest.trim_ascii().is_empty()
+    let inner = body.trim_ascii().strip_prefix(b"{").and_then(|rest| rest.strip_suffix(b"}"));
+    body.is_empty() || inner.is_some_and(|inner| inner.trim_ascii().is_empty())
 }
 
-fn read<T>(body: &[u8], mode: Mode, pedantic: Option<&Cell<bool>>) -> Result<T, DecodeError>
-where
-    T: DeserializeOwned + Default,
-{
-    let strict = all_values(body, &Context { unknown_refused: true, pedantic });
-    match (mode, strict) {
-        (Mode::Lenient, Err(_)) => one_value(body, &Context { unknown_refused: false, pedantic }),
+/// Like nats-server, lenient mode takes several values only if strict mode does. `ignored` names further fields that
+/// the top level may have.
+fn read<T: DeserializeOwned + Default>(text: &str, mode: Mode, ignored: &[&str]) -> Result<T, DecodeError> {
+    match (mode, all_values(text, Mode::Strict, ignored)) {
+        (Mode::Lenient, Err(_)) => one_value(text),
         (_, result) => result,
     }
 }
 
-/// Reads all values of a body over one another, and tells where the text is broken.
-fn all_values<T>(body: &[u8], context: &Context<'_>) -> Result<T, DecodeError>
+fn all_values<T>(text: &str, mode: Mode, ignored: &[&str]) -> Result<T, DecodeError>
 where
     T: DeserializeOwned + Default,
 {
-    let mut starts = Vec::new();
-    let mut at = 0;
-    let broken = loop {
-        at = scan::skip_space(body, at);
-        if at == body.len() {
-            break None;
-        }
-        match scan::value(body, at) {
-            Ok(end) => {
-                starts.push(at);
-                at = end;
-            }
-            Err(error) => break Some(error),
-        }
-    };
-    let value = if starts.is_empty() { T::default() } else { Root::new(body, starts, context).read()? };
-    match broken {
-        None => Ok(value),
-        Some(error) => Err(DecodeError(error.with_offset())),
+    let mut stream = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
+    let (mut values, mut start) = (Vec::new(), 0);
+    while stream.next().transpose()?.is_some() {
+        values.push(text[start..stream.byte_offset()].trim_ascii_start());
+        start = stream.byte_offset();
     }
+    if values.is_empty() { Ok(T::default()) } else { deserialize(Body { values: &values, mode, ignored }) }
 }
 
-/// Reads the only value of a body.
-fn one_value<T: DeserializeOwned>(body: &[u8], context: &Context<'_>) -> Result<T, DecodeError> {
-    let start = scan::skip_space(body, 0);
-    let end = scan::value(body, start).map_err(|error| DecodeError(error.plain()))?;
-    let after = scan::skip_space(body, end);
-    if after < body.len() {
-        return Err(DecodeError(scan::after_top_level(body, after).plain()));
-    }
-    Root::new(body, vec![start], context).read()
+fn one_value<T: DeserializeOwned>(text: &str) -> Result<T, DecodeError> {
+    serde_json::from_str::<IgnoredAny>(text)?;
+    deserialize(Body { values: &[text.trim_ascii()], mode: Mode::Lenient, ignored: &[] })
+}
+
+fn deserialize<T: DeserializeOwned>(body: Body<'_>) -> Result<T, DecodeError> {
+    serde_path_to_error::deserialize(body).map_err(|error| match error.inner() {
+        Fault::UnknownField(_) => DecodeError(error.inner().to_string()),
+        Fault::Invalid(_) => DecodeError(error.to_string()),
+    })
 }
 
 #[cfg(test)]

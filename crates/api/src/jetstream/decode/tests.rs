@@ -37,8 +37,19 @@ fn refusal(request: &str, body: &[u8], mode: Mode) -> Option<String> {
     }
 }
 
+/// Only the text for an unknown field is that of nats-server. A syntax error behind that field comes first.
+fn is_alike(told: Option<&str>, expected: Option<&str>) -> bool {
+    let is_unknown = |text: &str| text.starts_with("invalid JSON: json: unknown field ");
+    match (told, expected) {
+        (Some(told), Some(expected)) if is_unknown(expected) => {
+            told == expected || told.contains(" at line ")
+        }
+        _ => told.is_some() == expected.is_some(),
+    }
+}
+
 #[test]
-fn refusals_are_worded_as_by_the_reference() {
+fn bodies_are_refused_as_by_the_reference() {
     let cases: Vec<Case> = serde_json::from_str(include_str!("../../../tests/testdata/decode.json")).unwrap();
     assert!(cases.len() > 150, "{}", cases.len());
     let mut failed = 0;
@@ -49,7 +60,7 @@ fn refusals_are_worded_as_by_the_reference() {
         };
         for (mode, expected) in [(Mode::Strict, &case.strict), (Mode::Lenient, &case.lenient)] {
             let told = refusal(&case.request, &body, mode);
-            if told != *expected {
+            if !is_alike(told.as_deref(), expected.as_deref()) {
                 failed += 1;
                 eprintln!(
                     "{} {mode:?} {}\n  told     {told:?}\n  expected {expected:?}",
@@ -82,17 +93,50 @@ fn members_are_read_whatever_their_case_and_the_last_counts() {
 }
 
 #[test]
-fn nesting_beyond_the_bound_is_refused_without_recursion() {
-    let nested = |depth: usize| format!("{{\"x\":{}{}}}", "[".repeat(depth), "]".repeat(depth));
-    let told = |depth| refusal("purge", nested(depth).as_bytes(), Mode::Lenient);
-    assert_eq!(told(DEPTH_MAX - 1), None);
-    assert_eq!(told(DEPTH_MAX).unwrap(), "invalid JSON: exceeded max depth");
-    let told = refusal("purge", nested(DEPTH_MAX).as_bytes(), Mode::Strict).unwrap();
-    assert_eq!(told, "invalid JSON: exceeded max depth at offset 10005");
-    assert_eq!(
-        refusal("purge", "[".repeat(3_000_000).as_bytes(), Mode::Lenient).unwrap(),
-        "invalid JSON: exceeded max depth"
-    );
+fn a_refusal_names_the_field_or_the_position() {
+    for (config, expected) in [
+        (r#"{"backoff":[1,"x"]}"#, "config.backoff[1]: expected a 64-bit integer, found a string"),
+        (r#"{"OPT_START_SEQ":-1}"#, "config.opt_start_seq: expected an unsigned 64-bit integer, found -1"),
+        (r#"{"metadata":{"a":[]}}"#, "config.metadata.a: expected a string, found an array"),
+        (
+            r#"{"replay_policy":"x"}"#,
+            "config.replay_policy: unknown variant `x`, expected `instant` or `original`",
+        ),
+        (
+            r#"{"opt_start_time":"2026-01-01T00:00:00+24:00"}"#,
+            "config.opt_start_time: invalid time \"2026-01-01T00:00:00+24:00\": the zone must be between -23:59 and +23:59",
+        ),
+        (r#"{"x":1}"#, r#"json: unknown field "x""#),
+        ("{,}", "key must be a string at line 1 column 12"),
+    ] {
+        let told = refusal("consumer", format!(r#"{{"config":{config}}}"#).as_bytes(), Mode::Strict);
+        assert_eq!(told, Some(format!("invalid JSON: {expected}")));
+    }
+}
+
+#[test]
+fn invalid_characters_in_a_string_are_replaced() {
+    let body = b"{\"filter\":\"\\ud83d-\\ude00\\ud83d\\ud83d\\ude00\xff\\ud7ff\"}";
+    let request: request::Purge = decode(body, Mode::Strict).unwrap();
+    assert_eq!(request.filter, "\u{fffd}-\u{fffd}\u{fffd}😀\u{fffd}\u{d7ff}");
+}
+
+#[test]
+fn nesting_cannot_exhaust_the_stack() {
+    #[derive(Default, Deserialize)]
+    struct Chain {
+        #[serde(rename = "x")]
+        _next: Option<Box<Self>>,
+    }
+    let nested = |depth: usize| format!("{}null{}", r#"{"x":"#.repeat(depth), "}".repeat(depth));
+    let told = |depth| decode::<Chain>(nested(depth).as_bytes(), Mode::Lenient).err();
+    assert_eq!(told(value::DEPTH_MAX.into()), None);
+    for depth in [usize::from(value::DEPTH_MAX) + 1, 9_000] {
+        assert!(told(depth).unwrap().to_string().ends_with("x: nested deeper than 32 levels"));
+    }
+    // An unknown field is skipped without recursion.
+    assert_eq!(refusal("purge", nested(100_000).as_bytes(), Mode::Lenient), None);
+    assert!(refusal("purge", "[".repeat(3_000_000).as_bytes(), Mode::Lenient).is_some());
 }
 
 #[test]

@@ -1,106 +1,66 @@
-//! A deserializer over text whose grammar was checked.
-//!
-//! It knows what a type asks for and what the text holds, so a mismatch is told with the names of both.
+//! Deserializers that apply Go's rules to JSON text. serde_json has checked its syntax before.
 
 use std::borrow::Cow;
-use std::cell::Cell;
 use std::fmt::{self, Display};
+use std::str::FromStr;
 
-use serde::de::{DeserializeOwned, Deserializer, Visitor};
+use serde::de::value::{MapDeserializer, SeqDeserializer};
+use serde::de::{Deserializer, Error, IgnoredAny, IntoDeserializer, Visitor};
 use serde::forward_to_deserialize_any;
 
-use super::parts::{Elements, Entries, Members, NoElements};
-use super::type_name::TypeOfElement;
-use super::{DecodeError, scan, time};
-use crate::go;
+use super::Mode;
 use crate::jetstream::quote;
 
-/// Type that a request for a stream has on the wire.
-const STREAM_REQUEST: &str = "StreamConfigRequest";
+/// The deepest nesting of known fields. It bounds the recursion into a type that contains itself.
+pub(super) const DEPTH_MAX: u8 = 32;
+/// The one enum whose values may have any letter case.
+const CASELESS_ENUM: &str = "Discard";
+/// The first byte of a surrogate in WTF-8.
+const SURROGATE_START: u8 = 0xed;
 
-impl serde::de::Error for DecodeError {
+/// Why well-formed JSON does not fit a type.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Fault {
+    /// Clients detect older servers by this text, so it is that of nats-server.
+    #[error("json: unknown field {}", quote::double(.0.as_bytes()))]
+    UnknownField(String),
+    #[error("{0}")]
+    Invalid(String),
+}
+
+impl Error for Fault {
     fn custom<T: Display>(text: T) -> Self {
-        Self(text.to_string())
+        Self::Invalid(text.to_string())
     }
 }
 
-/// How a body is read.
-pub(super) struct Context<'c> {
-    /// Members that the type does not have are an error.
-    pub(super) unknown_refused: bool,
-    /// Where the member beside the configuration goes, for a request for a stream.
-    pub(super) pedantic: Option<&'c Cell<bool>>,
+/// The top-level values of a request, which are read into one struct.
+pub(super) struct Body<'a> {
+    /// Without surrounding white space.
+    pub(super) values: &'a [&'a str],
+    pub(super) mode: Mode,
+    /// Fields that the struct lacks, but that are no error.
+    pub(super) ignored: &'a [&'a str],
 }
 
-/// Where in the body a value stands.
-pub(super) enum Path<'p> {
-    /// At the top, in a value of this type.
-    Top(&'static str),
-    /// In a member.
-    Member(&'p Self, &'p str),
-    /// In an array.
-    Index(&'p Self, usize),
-}
+impl<'de> Deserializer<'de> for Body<'_> {
+    type Error = Fault;
 
-impl Display for Path<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Top(name) => f.write_str(name),
-            Self::Member(parent, name) => write!(f, "{parent}.{name}"),
-            Self::Index(parent, index) => write!(f, "{parent}.{index}"),
-        }
-    }
-}
-
-/// The values of a body.
-pub(super) struct Root<'t> {
-    text: &'t [u8],
-    starts: Vec<usize>,
-    context: &'t Context<'t>,
-}
-
-impl<'t> Root<'t> {
-    /// The values that begin at these offsets, each of which was checked.
-    pub(super) fn new(text: &'t [u8], starts: Vec<usize>, context: &'t Context<'t>) -> Self {
-        Self { text, starts, context }
-    }
-
-    /// Reads all values over one another.
-    pub(super) fn read<T: DeserializeOwned>(self) -> Result<T, DecodeError> {
-        T::deserialize(self)
-    }
-}
-
-impl<'de> Deserializer<'de> for Root<'_> {
-    type Error = DecodeError;
-
-    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, DecodeError> {
-        Err(DecodeError("a request is read into a structure".to_owned()))
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Fault> {
+        Err(Fault::custom("a request must be read into a struct"))
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
         self,
-        name: &'static str,
+        _: &'static str,
         fields: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, DecodeError> {
-        let name = if self.context.pedantic.is_some() { STREAM_REQUEST } else { name };
-        let path = Path::Top(name);
-        let mut members = Members::new(fields, self.context, &path);
-        for start in self.starts {
-            let value = Node { text: self.text, at: start, context: self.context, path: &path };
-            match value.kind() {
-                Kind::Null => {}
-                Kind::Object => members.add(value)?,
-                kind => {
-                    let what = kind.name();
-                    return Err(DecodeError(format!(
-                        "json: cannot unmarshal {what} into Go value of type server.{name}"
-                    )));
-                }
-            }
+    ) -> Result<V::Value, Fault> {
+        let mut found = Vec::new();
+        for text in self.values {
+            Value { text, mode: self.mode, depth: 0 }.find_fields(fields, self.ignored, &mut found)?;
         }
-        members.read(visitor)
+        visitor.visit_map(MapDeserializer::new(found.into_iter()))
     }
 
     forward_to_deserialize_any! {
@@ -109,256 +69,171 @@ impl<'de> Deserializer<'de> for Root<'_> {
     }
 }
 
-/// What a value is.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
-    Null,
-    Bool,
-    Number,
-    String,
-    Array,
-    Object,
-}
-
-impl Kind {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Null => "null",
-            Self::Bool => "bool",
-            Self::Number => "number",
-            Self::String => "string",
-            Self::Array => "array",
-            Self::Object => "object",
-        }
-    }
-}
-
-/// One value within a body.
+/// One value, without surrounding white space.
 #[derive(Clone, Copy)]
-pub(super) struct Node<'t> {
-    pub(super) text: &'t [u8],
-    /// Offset of its first byte.
-    pub(super) at: usize,
-    pub(super) context: &'t Context<'t>,
-    pub(super) path: &'t Path<'t>,
+struct Value<'a> {
+    text: &'a str,
+    mode: Mode,
+    depth: u8,
 }
 
-impl<'t> Node<'t> {
-    pub(super) fn kind(self) -> Kind {
-        match self.text.get(self.at) {
-            Some(b'{') => Kind::Object,
-            Some(b'[') => Kind::Array,
-            Some(b'"') => Kind::String,
-            Some(b't' | b'f') => Kind::Bool,
-            Some(b'n') => Kind::Null,
-            _ => Kind::Number,
-        }
+impl<'a> Value<'a> {
+    fn is_null(self) -> bool {
+        self.text == "null"
     }
 
-    /// Offset after it.
-    pub(super) fn end(self) -> Result<usize, DecodeError> {
-        scan::value(self.text, self.at).map_err(|error| DecodeError(error.plain()))
+    fn mismatch(self, expected: impl Display) -> Fault {
+        let found = match self.text.as_bytes().first() {
+            Some(b'{') => "an object",
+            Some(b'[') => "an array",
+            Some(b'"') => "a string",
+            _ => self.text,
+        };
+        Fault::custom(format_args!("expected {expected}, found {found:.64}"))
     }
 
-    fn raw(self) -> Result<&'t [u8], DecodeError> {
-        Ok(&self.text[self.at..self.end()?])
+    /// Parses a boolean or an integer. serde_json would take `-0` for a float.
+    fn parse<T: FromStr + Default>(self, expected: &str) -> Result<T, Fault> {
+        if self.is_null() { Ok(T::default()) } else { self.text.parse().map_err(|_| self.mismatch(expected)) }
     }
 
-    pub(super) fn string(self) -> Result<Cow<'t, str>, DecodeError> {
-        Ok(unescape(self.raw()?))
-    }
-
-    /// The value has another type than its place.
-    pub(super) fn mismatch(self, expected: &str) -> DecodeError {
-        self.refused(self.kind().name(), expected)
-    }
-
-    fn refused(self, what: &str, expected: &str) -> DecodeError {
-        let place = if let Path::Index(..) = self.path { "" } else { "Go struct field " };
-        DecodeError(format!("json: cannot unmarshal {what} into {place}{} of type {expected}", self.path))
-    }
-
-    /// A whole number that the type can hold.
-    fn integer<T: std::str::FromStr + Default>(self, expected: &str) -> Result<T, DecodeError> {
-        match self.kind() {
-            Kind::Null => Ok(T::default()),
-            Kind::Number => {
-                let text = String::from_utf8_lossy(self.raw()?);
-                text.parse().map_err(|_| self.refused(&format!("number {text}"), expected))
+    fn string(self) -> Result<Cow<'a, str>, Fault> {
+        match self.text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+            Some(inner) if !inner.contains('\\') => Ok(inner.into()),
+            Some(_) => {
+                let string = serde_json::Deserializer::from_str(self.text).deserialize_bytes(LossyString);
+                string.map(Cow::Owned).map_err(Fault::custom)
             }
-            _ => Err(self.mismatch(expected)),
+            None if self.is_null() => Ok("".into()),
+            None => Err(self.mismatch("a string")),
         }
+    }
+
+    /// The values after the bracket `open`, including the keys of an object. `null` has none.
+    fn children(self, open: char, expected: &str) -> Result<impl Iterator<Item = Self>, Fault> {
+        let inner = if self.is_null() { Some("") } else { self.text.strip_prefix(open) };
+        let mut rest = inner.ok_or_else(|| self.mismatch(expected))?;
+        if self.depth == DEPTH_MAX {
+            return Err(Fault::custom(format_args!("nested deeper than {DEPTH_MAX} levels")));
+        }
+        Ok(std::iter::from_fn(move || {
+            rest = rest.trim_ascii_start();
+            rest = rest.strip_prefix([',', ':']).unwrap_or(rest).trim_ascii_start();
+            if rest.starts_with([']', '}']) {
+                return None;
+            }
+            let mut stream = serde_json::Deserializer::from_str(rest).into_iter::<IgnoredAny>();
+            stream.next()?.ok()?;
+            let text;
+            (text, rest) = rest.split_at(stream.byte_offset());
+            Some(Self { text, mode: self.mode, depth: self.depth + 1 })
+        }))
+    }
+
+    fn entries(self) -> Result<impl Iterator<Item = (Self, Self)>, Fault> {
+        let mut children = self.children('{', "an object")?;
+        Ok(std::iter::from_fn(move || children.next().zip(children.next())))
+    }
+
+    /// Adds the object's values for `fields` to `found`. Each replaces an earlier one, unless it is `null`.
+    fn find_fields(
+        self,
+        fields: &[&'static str],
+        ignored: &[&str],
+        found: &mut Vec<(&'static str, Self)>,
+    ) -> Result<(), Fault> {
+        for (key, value) in self.entries()? {
+            let key = key.string()?;
+            let is_key = |name: &&str| name.eq_ignore_ascii_case(&key);
+            if let Some(field) = fields.iter().copied().find(is_key) {
+                match found.iter_mut().find(|(name, _)| *name == field) {
+                    Some(_) if value.is_null() => {}
+                    Some((_, earlier)) => *earlier = value,
+                    None => found.push((field, value)),
+                }
+            } else if self.mode == Mode::Strict && !ignored.iter().any(is_key) {
+                return Err(Fault::UnknownField(key.into_owned()));
+            }
+        }
+        Ok(())
     }
 }
 
-/// Text and bytes of a string with its quotes, escapes resolved; what is not UTF-8 becomes the replacement character.
-fn unescape(raw: &[u8]) -> Cow<'_, str> {
-    let inner = raw.get(1..raw.len().saturating_sub(1)).unwrap_or_default();
-    if !inner.contains(&b'\\') {
-        return String::from_utf8_lossy(inner);
+impl IntoDeserializer<'_, Fault> for Value<'_> {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
     }
-    let text = String::from_utf8_lossy(inner);
-    let mut out = String::with_capacity(text.len());
-    let mut chars = text.chars();
-    while let Some(c) = chars.next() {
-        if c != '\\' {
-            out.push(c);
-            continue;
-        }
-        match chars.next() {
-            Some('b') => out.push('\u{8}'),
-            Some('f') => out.push('\u{c}'),
-            Some('n') => out.push('\n'),
-            Some('r') => out.push('\r'),
-            Some('t') => out.push('\t'),
-            Some('u') => out.push(unescape_unit(&mut chars)),
-            Some(other) => out.push(other),
-            None => {}
-        }
-    }
-    Cow::Owned(out)
 }
 
-/// The character of four digits, or of twice four when they are the halves of one.
-fn unescape_unit(chars: &mut std::str::Chars<'_>) -> char {
-    let unit = |chars: &mut std::str::Chars<'_>| {
-        chars.by_ref().take(4).fold(0, |unit, c| unit << 4 | c.to_digit(16).unwrap_or(0))
-    };
-    let first = unit(chars);
-    if let Some(c) = char::from_u32(first) {
-        return c;
-    }
-    let mut ahead = chars.clone();
-    if first < 0xdc00 && ahead.next() == Some('\\') && ahead.next() == Some('u') {
-        let second = unit(&mut ahead);
-        if (0xdc00..0xe000).contains(&second) {
-            *chars = ahead;
-            let code = 0x1_0000 + ((first - 0xd800) << 10) + (second - 0xdc00);
-            return char::from_u32(code).unwrap_or(char::REPLACEMENT_CHARACTER);
-        }
-    }
-    char::REPLACEMENT_CHARACTER
-}
+impl<'de> Deserializer<'de> for Value<'_> {
+    type Error = Fault;
 
-impl<'de> Deserializer<'de> for Node<'_> {
-    type Error = DecodeError;
-
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
-        match self.kind() {
-            Kind::Null => visitor.visit_unit(),
-            Kind::Bool => self.deserialize_bool(visitor),
-            Kind::Number => self.deserialize_i64(visitor),
-            Kind::String => self.deserialize_string(visitor),
-            Kind::Array => self.deserialize_seq(visitor),
-            Kind::Object => self.deserialize_map(visitor),
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
+        match self.text.as_bytes().first() {
+            Some(b'n') => visitor.visit_unit(),
+            Some(b't' | b'f') => self.deserialize_bool(visitor),
+            Some(b'"') => self.deserialize_str(visitor),
+            Some(b'[') => self.deserialize_seq(visitor),
+            Some(b'{') => self.deserialize_map(visitor),
+            _ => self.deserialize_i64(visitor),
         }
     }
 
-    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
-        match self.kind() {
-            Kind::Null => visitor.visit_bool(false),
-            Kind::Bool => visitor.visit_bool(self.text[self.at] == b't'),
-            _ => Err(self.mismatch("bool")),
-        }
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
+        visitor.visit_bool(self.parse("true or false")?)
     }
 
-    fn deserialize_i32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
-        visitor.visit_i32(self.integer("int32")?)
+    fn deserialize_i32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
+        visitor.visit_i32(self.parse("a 32-bit integer")?)
     }
 
-    fn deserialize_i64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
-        visitor.visit_i64(self.integer("int64")?)
+    fn deserialize_i64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
+        visitor.visit_i64(self.parse("a 64-bit integer")?)
     }
 
-    fn deserialize_u64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
-        visitor.visit_u64(self.integer("uint64")?)
+    fn deserialize_u64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
+        visitor.visit_u64(self.parse("an unsigned 64-bit integer")?)
     }
 
-    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
-        self.deserialize_string(visitor)
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
+        visitor.visit_str(&self.string()?)
     }
 
-    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
-        match self.kind() {
-            Kind::Null => visitor.visit_str(""),
-            Kind::String => visitor.visit_string(self.string()?.into_owned()),
-            _ => Err(self.mismatch("string")),
-        }
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
+        self.deserialize_str(visitor)
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
-        if self.kind() == Kind::Null { visitor.visit_none() } else { visitor.visit_some(self) }
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
+        if self.is_null() { visitor.visit_none() } else { visitor.visit_some(self) }
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(
         self,
-        name: &'static str,
+        _: &'static str,
         visitor: V,
-    ) -> Result<V::Value, DecodeError> {
-        match (name, self.kind()) {
-            (go::TIME, Kind::String) => {
-                let text = self.string()?;
-                if text.parse::<crate::Time>().is_err() {
-                    return Err(DecodeError(time::error_text(&text)));
-                }
-                visitor.visit_newtype_struct(self)
-            }
-            (go::TIME, Kind::Null) => {
-                let zero: serde::de::value::StringDeserializer<DecodeError> =
-                    serde::de::IntoDeserializer::into_deserializer(crate::Time::ZERO.to_string());
-                visitor.visit_newtype_struct(zero)
-            }
-            (go::TIME, _) => Err(self.mismatch(name)),
-            (go::INT | go::DURATION, _) => {
-                self.integer::<i64>(name)?;
-                visitor.visit_newtype_struct(self)
-            }
-            _ => visitor.visit_newtype_struct(self),
-        }
+    ) -> Result<V::Value, Fault> {
+        visitor.visit_newtype_struct(self)
     }
 
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
-        match self.kind() {
-            Kind::Array => visitor.visit_seq(Elements::new(self)),
-            Kind::Null => visitor.visit_seq(NoElements),
-            _ => {
-                // The visitor says what its elements are when it asks for one.
-                let element = match visitor.visit_seq(TypeOfElement) {
-                    Err(DecodeError(name)) => name,
-                    Ok(_) => String::new(),
-                };
-                Err(self.mismatch(&format!("[]{element}")))
-            }
-        }
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
+        visitor.visit_seq(SeqDeserializer::new(self.children('[', "an array")?))
     }
 
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
-        if self.kind() == Kind::Object {
-            return visitor.visit_map(Entries::new(self));
-        }
-        if self.kind() == Kind::Null {
-            return visitor.visit_map(NoElements);
-        }
-        let value = match visitor.visit_map(TypeOfElement) {
-            Err(DecodeError(name)) => name,
-            Ok(_) => String::new(),
-        };
-        Err(self.mismatch(&format!("map[string]{value}")))
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
+        visitor.visit_map(MapDeserializer::new(self.entries()?))
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
         self,
-        name: &'static str,
+        _: &'static str,
         fields: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, DecodeError> {
-        let mut members = Members::new(fields, self.context, self.path);
-        match self.kind() {
-            Kind::Object => members.add(self)?,
-            Kind::Null => {}
-            _ => return Err(self.mismatch(&format!("server.{name}"))),
-        }
-        members.read(visitor)
+    ) -> Result<V::Value, Fault> {
+        let mut found = Vec::new();
+        self.find_fields(fields, &[], &mut found)?;
+        visitor.visit_map(MapDeserializer::new(found.into_iter()))
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -366,27 +241,15 @@ impl<'de> Deserializer<'de> for Node<'_> {
         name: &'static str,
         _: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, DecodeError> {
-        let raw = self.raw()?;
-        let refused = || DecodeError(policy_error(name, raw));
-        if self.kind() != Kind::String {
-            return Err(if name == COMPRESSION && self.kind() != Kind::Null {
-                DecodeError(format!(
-                    "json: cannot unmarshal {} into Go value of type string",
-                    self.kind().name()
-                ))
-            } else {
-                refused()
-            });
+    ) -> Result<V::Value, Fault> {
+        if self.is_null() {
+            return Err(self.mismatch("a string"));
         }
-        let text = self.string()?;
-        let text = if name == DISCARD { text.to_lowercase() } else { text.into_owned() };
-        let text: serde::de::value::StringDeserializer<DecodeError> =
-            serde::de::IntoDeserializer::into_deserializer(text);
-        visitor.visit_enum(text).map_err(|_| refused())
+        let text = if name == CASELESS_ENUM { self.string()?.to_lowercase().into() } else { self.string()? };
+        visitor.visit_enum(text.into_deserializer())
     }
 
-    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
         visitor.visit_unit()
     }
 
@@ -395,17 +258,20 @@ impl<'de> Deserializer<'de> for Node<'_> {
     }
 }
 
-/// The policy whose texts are read without regard to case.
-const DISCARD: &str = "server.DiscardPolicy";
-/// The policy that has its own words for an unknown text.
-const COMPRESSION: &str = "server.StoreCompression";
+/// Replaces each lone surrogate with U+FFFD. serde_json accepts those only when it reads a string as WTF-8 bytes.
+struct LossyString;
 
-/// What is said of a text that a policy does not have.
-fn policy_error(name: &str, raw: &[u8]) -> String {
-    match name {
-        COMPRESSION => "unknown compression algorithm".to_owned(),
-        "server.PriorityPolicy" => format!("unknown priority policy: {}", String::from_utf8_lossy(raw)),
-        "server.ConsumerAction" => format!("unknown consumer action: {}", String::from_utf8_lossy(raw)),
-        _ => format!("can not unmarshal {}", quote::double(raw)),
+impl Visitor<'_> for LossyString {
+    type Value = String;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string")
+    }
+
+    fn visit_bytes<E>(self, bytes: &[u8]) -> Result<String, E> {
+        let parts = bytes.utf8_chunks().flat_map(|chunk| {
+            [chunk.valid(), if chunk.invalid() == [SURROGATE_START] { "\u{fffd}" } else { "" }]
+        });
+        Ok(parts.collect())
     }
 }

@@ -14,7 +14,6 @@ use super::cluster::ClusterInfo;
 use super::policy;
 use crate::ApiError;
 use crate::duration::Nanos;
-use crate::go;
 use crate::optional::{is_zero, null_is_zero};
 use crate::time::Time;
 
@@ -27,7 +26,6 @@ pub use validate::{
 
 policy! {
     /// What lets a message leave a stream.
-    #[serde(rename = "server.RetentionPolicy")]
     Retention {
         /// Only the limits of the stream.
         Limits = "limits",
@@ -40,7 +38,6 @@ policy! {
 
 policy! {
     /// What a full stream does with a new message.
-    #[serde(rename = "server.DiscardPolicy")]
     Discard {
         /// Makes room by removing the oldest.
         Old = "old",
@@ -51,7 +48,6 @@ policy! {
 
 policy! {
     /// Where messages are kept.
-    #[serde(rename = "server.StorageType")]
     Storage {
         /// On disk.
         File = "file",
@@ -62,7 +58,6 @@ policy! {
 
 policy! {
     /// How blocks of a file store are packed.
-    #[serde(rename = "server.StoreCompression")]
     Compression {
         /// As they are.
         None = "none",
@@ -73,7 +68,6 @@ policy! {
 
 policy! {
     /// When a stored message counts as stored.
-    #[serde(rename = "server.PersistModeType")]
     PersistMode {
         /// Before it is acknowledged.
         #[serde(alias = "")]
@@ -85,7 +79,7 @@ policy! {
 
 /// What a stream is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "StreamConfig")]
+#[serde(default)]
 pub struct StreamConfig {
     /// Name within the account.
     pub name: String,
@@ -98,7 +92,6 @@ pub struct StreamConfig {
     /// What lets a message leave.
     pub retention: Retention,
     /// Most consumers; below one without limit.
-    #[serde(deserialize_with = "go::int")]
     pub max_consumers: i64,
     /// Most messages; below one without limit.
     pub max_msgs: i64,
@@ -116,7 +109,6 @@ pub struct StreamConfig {
     /// Where messages are kept.
     pub storage: Storage,
     /// How many servers keep them.
-    #[serde(deserialize_with = "go::int")]
     pub num_replicas: i64,
     /// Publishes are not acknowledged.
     #[serde(skip_serializing_if = "is_zero")]
@@ -196,7 +188,7 @@ impl StreamConfig {
 
 /// Another stream that messages come from.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "StreamSource")]
+#[serde(default)]
 pub struct StreamSource {
     /// Name of the stream.
     pub name: String,
@@ -222,7 +214,7 @@ pub struct StreamSource {
 
 /// A stream of another account or domain.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "ExternalStream")]
+#[serde(default)]
 pub struct External {
     /// Prefix of its API.
     pub api: String,
@@ -232,7 +224,7 @@ pub struct External {
 
 /// A consumer made by the owner for a mirror or source.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "StreamConsumerSource")]
+#[serde(default)]
 pub struct SourceConsumer {
     /// Its name.
     #[serde(skip_serializing_if = "is_zero")]
@@ -244,7 +236,7 @@ pub struct SourceConsumer {
 
 /// What subjects become.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "SubjectTransformConfig")]
+#[serde(default)]
 pub struct SubjectTransform {
     /// Subjects concerned.
     #[serde(rename = "src")]
@@ -256,7 +248,7 @@ pub struct SubjectTransform {
 
 /// Where stored messages are published again.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "RePublish")]
+#[serde(default)]
 pub struct Republish {
     /// Subjects concerned.
     #[serde(rename = "src", skip_serializing_if = "is_zero")]
@@ -271,7 +263,7 @@ pub struct Republish {
 
 /// Which servers may keep a stream.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "Placement")]
+#[serde(default)]
 pub struct Placement {
     /// Those of this cluster.
     #[serde(skip_serializing_if = "is_zero")]
@@ -293,19 +285,19 @@ impl Placement {
 
 /// Defaults and bounds of the consumers of a stream.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "StreamConsumerLimits")]
+#[serde(default)]
 pub struct ConsumerLimits {
     /// Longest time an idle consumer may live.
     #[serde(skip_serializing_if = "is_zero")]
     pub inactive_threshold: Nanos,
     /// Most messages that may wait for their acknowledgement.
-    #[serde(deserialize_with = "go::int", skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub max_ack_pending: i64,
 }
 
 /// What a stream holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "StreamState")]
+#[serde(default)]
 pub struct StreamState {
     /// Messages.
     pub messages: u64,
@@ -320,13 +312,13 @@ pub struct StreamState {
     /// Its time.
     pub last_ts: Time,
     /// Subjects that have messages.
-    #[serde(deserialize_with = "go::int", skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub num_subjects: i64,
     /// Messages of each subject, when asked for.
     #[serde(skip_serializing_if = "is_zero", deserialize_with = "null_is_zero")]
     pub subjects: BTreeMap<String, u64>,
     /// Sequences without a message between first and last.
-    #[serde(deserialize_with = "go::int", skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub num_deleted: i64,
     /// These sequences, when asked for.
     #[serde(skip_serializing_if = "is_zero", deserialize_with = "null_is_zero")]
@@ -335,13 +327,12 @@ pub struct StreamState {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost: Option<LostMessages>,
     /// Consumers.
-    #[serde(deserialize_with = "go::int")]
     pub consumer_count: i64,
 }
 
 /// Messages that a damaged store could not read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename = "LostStreamData")]
+#[serde(default)]
 pub struct LostMessages {
     /// Their sequences.
     #[serde(deserialize_with = "null_is_zero")]

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use api::jetstream::consumer::{ConsumerConfig, PriorityPolicy};
-use api::jetstream::decode::{DecodeError, Mode, decode};
+use api::jetstream::decode::{Mode, decode};
 use api::jetstream::request::Pull as Request;
 use bytes::Bytes;
 use store::Timestamp;
@@ -34,9 +34,7 @@ fn parse(body: &[u8]) -> Result<Request, String> {
         let batch = text.parse().unwrap_or(1);
         return Ok(Request { batch, ..Request::default() });
     }
-    // The error texts of nats-server have no type name here.
-    let named = |error: DecodeError| error.to_string().replace("JSApiConsumerGetNextRequest", "");
-    let mut request: Request = decode(body, Mode::Lenient).map_err(named)?;
+    let mut request: Request = decode(body, Mode::Lenient).map_err(|error| error.to_string())?;
     let silence = request.idle_heartbeat.0;
     if silence != 0 && silence.saturating_mul(2) > request.expires.0 {
         return Err("heartbeat value too large".to_owned());
