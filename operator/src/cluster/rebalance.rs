@@ -1,16 +1,10 @@
 //! Decides whether the servers rebalance their streams, and reports their progress. Pure.
-//!
-//! An older broker does not start with the `rebalance` option, and all pods mount one configuration. The option is
-//! therefore added only once the servers show that they know it, and is removed for every rollout, which may bring
-//! another image. While there is no evidence either way, the configuration keeps what it has.
 
 use api::monitor::{RebalanceInfo, RebalanceState};
-use crd::NatsCluster;
 use crd::nats_cluster::status::RebalanceStatus;
 
 use super::config::{check, rollback};
 use super::observed::Observed;
-use crate::live::server::Server;
 
 const MOVING: &str = "Moving";
 const WAITING: &str = "Waiting";
@@ -18,12 +12,8 @@ const WAITING: &str = "Waiting";
 /// What the servers should do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plan {
-    /// The spec or its default disables rebalancing, or there is only one server.
+    /// The spec disables rebalancing, or there is only one server.
     Disabled,
-    /// A server does not know the option.
-    Unsupported,
-    /// No server has reported yet.
-    Starting,
     /// Pods are being replaced.
     Rollout,
     /// A move might go to a server that is about to be removed.
@@ -39,8 +29,8 @@ impl Plan {
     #[must_use]
     pub const fn paused(self) -> Option<bool> {
         match self {
-            Self::Disabled | Self::Unsupported | Self::Starting | Self::Rollout => None,
-            Self::ScaleDown | Self::Paused => Some(true),
+            Self::Disabled => None,
+            Self::Rollout | Self::ScaleDown | Self::Paused => Some(true),
             Self::Enabled => Some(false),
         }
     }
@@ -51,33 +41,21 @@ impl Plan {
 pub fn plan(observed: &Observed<'_>, image: &str) -> Plan {
     let (cluster, live) = (observed.cluster, &observed.live);
     let settings = cluster.jetstream().and_then(|jetstream| jetstream.rebalance.as_ref());
-    if observed.raft.is_none() || !settings.map_or_else(|| is_default(cluster), |it| it.enabled) {
+    if observed.raft.is_none() || settings.is_some_and(|it| !it.enabled) {
         return Plan::Disabled;
     }
-    let stored = || check::load(&live.config.as_ref()?.text).ok()?.jetstream.rebalance;
     // A new hash would end the rollback of a rejected configuration, and mount it again while pods may be starting.
     if let Some(rejection) = rollback::rejection(observed) {
-        return rejection
-            .rebalance_paused
-            .map_or(Plan::Starting, |it| if it { Plan::Paused } else { Plan::Enabled });
+        return if rejection.rebalance_paused == Some(false) { Plan::Enabled } else { Plan::Paused };
     }
-    let has_other_image = match live.image() {
-        Some(current) => current != image,
-        None => live.servers.iter().any(|server| server.image != image),
+    let stored = || check::load(&live.config.as_ref()?.text).ok()?.jetstream.rebalance;
+    let has_outdated_pod = match live.revision() {
+        Some(revision) => live.servers.iter().any(|server| server.revision != revision),
+        // The StatefulSet controller has yet to tell.
+        None => stored().is_some_and(|it| it.is_paused),
     };
-    let revision = live.revision();
-    if has_other_image
-        || revision.as_ref().is_some_and(|it| live.servers.iter().any(|server| server.revision != *it))
-    {
-        return Plan::Rollout;
-    }
-    // The report of faults came with the same release as the option.
-    let reports: Vec<_> = live.servers.iter().filter_map(Server::jetstream).collect();
-    if reports.iter().any(|report| report.faults.is_none()) {
-        return Plan::Unsupported;
-    }
-    if (reports.is_empty() || revision.is_none()) && stored().is_none() {
-        Plan::Starting
+    if has_outdated_pod || live.image().is_some_and(|current| current != image) {
+        Plan::Rollout
     } else if settings.is_some_and(|it| it.paused) {
         Plan::Paused
     } else if live.size() > cluster.spec.replicas {
@@ -87,24 +65,12 @@ pub fn plan(observed: &Observed<'_>, image: &str) -> Plan {
     }
 }
 
-/// Whether rebalancing is on without a `rebalance` section. An earlier operator configured its clusters without
-/// recording that.
-fn is_default(cluster: &NatsCluster) -> bool {
-    let Some(status) = &cluster.status else { return true };
-    status.rebalance.as_ref().map_or_else(|| status.config.is_none(), |it| it.enabled_by_default)
-}
-
 /// The status for `plan`, which is `None` if the reconcile ended before it was made.
 #[must_use]
-pub fn status(observed: &Observed<'_>, plan: Option<Plan>) -> Option<RebalanceStatus> {
-    let cluster = observed.cluster;
-    let enabled_by_default = is_default(cluster);
-    if !enabled_by_default && cluster.jetstream().is_none_or(|jetstream| jetstream.rebalance.is_none()) {
-        return None;
-    }
+pub fn status(observed: &Observed<'_>, plan: Option<Plan>) -> RebalanceStatus {
     let Some(plan) = plan else {
-        let old = cluster.status.as_ref().and_then(|status| status.rebalance.clone());
-        return Some(RebalanceStatus { enabled_by_default, ..old.unwrap_or_default() });
+        let old = observed.cluster.status.as_ref().and_then(|status| status.rebalance.clone());
+        return RebalanceStatus { enabled_by_default: true, ..old.unwrap_or_default() };
     };
     let reports = observed.live.servers.iter().filter_map(|server| {
         let meta = server.meta()?;
@@ -113,14 +79,13 @@ pub fn status(observed: &Observed<'_>, plan: Option<Plan>) -> Option<RebalanceSt
     let progress = reports.max_by_key(|(is_leader, _)| *is_leader).map(|(_, progress)| progress);
     let (state, message) = match (plan, progress) {
         (Plan::Disabled, _) => ("Disabled", String::new()),
-        (Plan::Unsupported, _) => ("Unsupported", "upgrade the broker image".to_owned()),
         (Plan::Rollout, _) => (WAITING, "a rollout is in progress".to_owned()),
         (Plan::ScaleDown, _) => (WAITING, "a scale-down is in progress".to_owned()),
         (_, None) => (WAITING, "no server reports on rebalancing yet".to_owned()),
         (_, Some(progress)) => describe(progress),
     };
     let pending_moves = progress.and_then(|it| i64::try_from(it.pending_moves).ok());
-    Some(RebalanceStatus { enabled_by_default, state: state.to_owned(), message, pending_moves })
+    RebalanceStatus { enabled_by_default: true, state: state.to_owned(), message, pending_moves }
 }
 
 fn describe(progress: &RebalanceInfo) -> (&'static str, String) {
@@ -144,32 +109,25 @@ pub fn is_in_progress(status: &RebalanceStatus) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use crd::NatsCluster;
     use k8s_openapi::jiff::Timestamp;
     use serde_json::{Value, json};
 
     use super::*;
     use crate::cluster::observed::health::{self, Health};
     use crate::live::resources::{self, Resources};
-    use crate::nats::system::{JetStreamReport, Report};
+    use crate::live::server::Server;
     use crate::objects::identity::Identity;
     use crate::objects::secrets;
 
     const IMAGE: &str = "broker:2";
     const ON: &str = "jetstream { rebalance: true }";
-
-    fn server(is_new: bool) -> Server {
-        let jetstream = Some(JetStreamReport { faults: is_new.then(Default::default), ..Default::default() });
-        Server {
-            revision: "r".to_owned(),
-            report: Some(Report { jetstream, ..Report::default() }),
-            ..Server::default()
-        }
-    }
+    const PAUSED: &str = "jetstream { rebalance { paused: true } }";
 
     /// The plan for a new cluster of three current servers with this stored `config`, after a `change`.
-    fn planned(jetstream: &Value, status: &Value, config: &str, change: fn(&mut Observed<'_>)) -> Plan {
+    fn planned(jetstream: &Value, config: &str, change: fn(&mut Observed<'_>)) -> Plan {
         let cluster: NatsCluster = serde_json::from_value(json!({
-            "apiVersion": "myelin.dev/v1alpha1", "kind": "NatsCluster", "status": status,
+            "apiVersion": "myelin.dev/v1alpha1", "kind": "NatsCluster",
             "metadata": { "name": "demo", "namespace": "ns", "uid": "u" }, "spec": { "jetstream": jetstream },
         }))
         .unwrap();
@@ -180,7 +138,7 @@ mod tests {
         });
         let live = Resources {
             stateful_set: Some(serde_json::from_value(set).unwrap()),
-            servers: vec![server(true); 3],
+            servers: vec![Server { revision: "r".to_owned(), ..Server::default() }; 3],
             config: resources::stored(&secrets::config(&identity, config, "", ("h", "r"))),
             ..Resources::default()
         };
@@ -204,38 +162,32 @@ mod tests {
     }
 
     #[test]
-    fn only_new_clusters_rebalance_unless_the_spec_says_otherwise() {
-        let (new, old) = (json!(null), json!({ "config": { "hash": "h" } }));
-        let recorded = json!({ "config": { "hash": "h" }, "rebalance": { "enabledByDefault": true } });
-        for (jetstream, status, expected) in [
-            (json!({}), &new, Plan::Enabled),
-            (json!({}), &recorded, Plan::Enabled),
-            (json!({}), &old, Plan::Disabled),
-            (json!({ "rebalance": {} }), &old, Plan::Enabled),
-            (json!({ "rebalance": { "paused": true } }), &new, Plan::Paused),
-            (json!({ "rebalance": { "enabled": false } }), &new, Plan::Disabled),
+    fn a_cluster_rebalances_unless_the_spec_says_otherwise() {
+        for (jetstream, expected) in [
+            (json!({}), Plan::Enabled),
+            (json!({ "rebalance": { "paused": true } }), Plan::Paused),
+            (json!({ "rebalance": { "enabled": false } }), Plan::Disabled),
         ] {
-            assert_eq!(planned(&jetstream, status, "", |_| ()), expected, "{jetstream} {status}");
+            assert_eq!(planned(&jetstream, "", |_| ()), expected, "{jetstream}");
         }
     }
 
     #[test]
-    fn a_server_that_might_not_know_the_option_never_gets_it() {
-        let plan = |config, change| planned(&json!({}), &json!(null), config, change);
-        assert_eq!(plan(ON, |it| it.live.servers[1] = server(false)), Plan::Unsupported);
-        assert_eq!(plan(ON, |it| it.live.servers[1].revision.clear()), Plan::Rollout);
+    fn a_rollout_pauses_it_without_a_gap() {
+        let plan = |config, change| planned(&json!({}), config, change);
+        assert_eq!(plan(ON, |it| it.live.servers[1].revision.clear()).paused(), Some(true));
         let other_image = |it: &mut Observed<'_>| {
             let spec = it.live.stateful_set.as_mut().unwrap().spec.as_mut().unwrap();
             spec.template.spec.as_mut().unwrap().containers[0].image = Some("broker:1".to_owned());
         };
         assert_eq!(plan(ON, other_image), Plan::Rollout);
-        assert_eq!(plan("", |it| it.live.servers.clear()), Plan::Starting);
-        assert_eq!(plan("", |it| it.live.stateful_set.as_mut().unwrap().status = None), Plan::Starting);
+        let unobserved = |it: &mut Observed<'_>| it.live.stateful_set.as_mut().unwrap().status = None;
+        assert_eq!([plan(PAUSED, unobserved), plan(ON, unobserved)], [Plan::Rollout, Plan::Enabled]);
     }
 
     #[test]
     fn restarts_and_rollbacks_keep_the_option_and_a_scale_down_pauses_it() {
-        let plan = |change| planned(&json!({}), &json!(null), ON, change);
+        let plan = |change| planned(&json!({}), ON, change);
         assert_eq!(plan(|it| it.live.servers.clear()), Plan::Enabled);
         let rejected_during_a_rollout = |it: &mut Observed<'_>| {
             it.accepted_config = it.live.config.clone();

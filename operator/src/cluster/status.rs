@@ -84,7 +84,7 @@ pub fn build(
             // The volumes outlive a period without JetStream, so the record of their cluster does too.
             None => old.meta_group.clone().filter(|_| observed.cluster.jetstream().is_none()),
         },
-        rebalance: rebalance::status(observed, outcome.rebalance),
+        rebalance: Some(rebalance::status(observed, outcome.rebalance)),
         upgrade: upgrade::status(&observed.live.servers),
         backup,
         bootstrap: bootstrap::status(observed, outcome.bootstrap.as_ref()),

@@ -2,13 +2,9 @@
 
 use std::sync::Arc;
 
-use ::crd::NatsCluster;
 use ::crd::annotation::RESTART_AT;
 use ::crd::nats_cluster::status::RebalanceStatus;
-use k8s_openapi::api::core::v1::Secret;
-use kube::api::{Patch, PatchParams};
 use operator::cluster::reconcile::reconcile;
-use operator::objects::secrets::text;
 use serde_json::{Value, json};
 
 use crate::lifecycle::event_reasons;
@@ -116,25 +112,4 @@ async fn long_unfinished_rebalancing_holds_up_neither_a_rollout_nor_a_scale_down
     world.apply_with("demo", servers(2, json!({})), json!({ RESTART_AT: "now" })).await.unwrap();
     world.until_ready("demo").await;
     until_spread(&world, &[3, 3]).await;
-}
-
-#[tokio::test]
-async fn the_cluster_of_an_earlier_operator_rebalances_only_on_request() {
-    let mut world = World::with_node().await;
-    world.secret("users", &[("app", "x")]).await;
-    world.apply("demo", servers(2, json!({}))).await.unwrap();
-    let creating = json!({
-        "type": "Progressing", "status": "True", "reason": "Creating", "message": "",
-        "lastTransitionTime": "2026-01-01T00:00:00Z",
-    });
-    let configured =
-        Patch::Merge(json!({ "status": { "config": { "hash": "earlier" }, "conditions": [creating] } }));
-    world.api::<NatsCluster>().patch_status("demo", &PatchParams::default(), &configured).await.unwrap();
-    world.start_operator().await;
-    assert_eq!(world.until_ready("demo").await.status.unwrap().rebalance, None);
-    let config = text(&world.api::<Secret>().get("demo-config").await.unwrap(), "nats.conf").unwrap();
-    assert!(!config.contains("rebalance"), "{config}");
-
-    world.apply("demo", servers(2, json!({ "rebalance": {} }))).await.unwrap();
-    until_status(&world, "a report", |it| it.state == "Balanced" && !it.enabled_by_default).await;
 }

@@ -51,8 +51,7 @@ pub struct JetStream {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub request_queue_limit: Option<i32>,
-    /// Moves replicas and leaders until the servers are evenly loaded. If omitted, this is enabled, except in
-    /// a NatsCluster that an operator without this field created.
+    /// Moves replicas and leaders until the servers are evenly loaded. Enabled if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebalance: Option<Rebalance>,
     /// When an upgrade is finalized. Until then, the servers can return to the previous image.

@@ -101,7 +101,7 @@ pub struct NatsClusterStatus {
     /// The NatsAccounts in the configuration: `<namespace>/<name>` by NATS account name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub accounts: BTreeMap<String, String>,
-    /// Up to 100 streams whose resources were deleted.
+    /// Up to 100 streams and consumers whose resources were deleted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retained: Vec<crate::jetstream::status::Retained>,
     /// In a cluster of several servers, up to 100 streams that have messages and only one copy, as `account/stream`.
@@ -408,10 +408,10 @@ pub struct Unreplicated {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RebalanceStatus {
-    /// Whether rebalancing is enabled while jetstream.rebalance is omitted.
+    /// Always true. Without it, a rollback of the operator to 0.1.0 would turn rebalancing off.
     #[serde(default)]
     pub enabled_by_default: bool,
-    /// Balanced, Moving, Waiting, Paused, Disabled, or Unsupported with a broker image that predates it.
+    /// Balanced, Moving, Waiting, Paused or Disabled.
     #[serde(default)]
     pub state: String,
     /// The move in progress, or why there is none.
