@@ -118,9 +118,7 @@ fn stalled(observed: &Observed<'_>, outcome: &Outcome) -> Finding {
                 format!("{error}; the running servers are left unchanged"),
             )
         }),
-        None => {
-            membership::conditions::stalled(observed, &outcome.membership, outcome.workload.revision.as_ref())
-        }
+        None => membership::conditions::stalled(observed, &outcome.membership),
     };
     let blocker = blocker.or_else(|| rollout::conditions::unresponsive_node(observed));
     let blocker = blocker.or_else(|| storage::node_loss::stalled(observed));

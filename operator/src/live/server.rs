@@ -169,12 +169,6 @@ impl Server {
             .map(|meta| meta.cluster_id.as_str())
     }
 
-    /// Whether the server runs JetStream in a version without replication.
-    #[must_use]
-    pub fn lacks_replication(&self) -> bool {
-        self.jetstream().is_some_and(|jetstream| jetstream.meta.is_none())
-    }
-
     /// Reads a pod of the StatefulSet `owner`; `None` if its name does not match.
     #[must_use]
     pub fn of(pod: &Pod, owner: &str) -> Option<Self> {

@@ -66,7 +66,7 @@ names! {
         NodeUnresponsive, NodeLost, OtherStorageClass,
         // NatsCluster JetStream
         AllCurrent, Disabled, NotEnabled, Unhealthy, StorageLow, GroupsLagging, QuorumAtRisk,
-        MetaGroupDrift, MetaLeaderMissing, QuorumLost, DataLost, ScaleDownBlocked, ReplicationUnsupported,
+        MetaGroupDrift, MetaLeaderMissing, QuorumLost, DataLost, ScaleDownBlocked,
         TwoServers, EnoughServers, StreamQuarantined, ClockSkew, SlowDisk, CatchingUp, DuplicateServer,
         CopySetAside, SharedNode, SharedZone,
         // Backup and restore

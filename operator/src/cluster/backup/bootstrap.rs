@@ -8,7 +8,6 @@ use crd::annotation::RECONCILE_AT;
 use crd::conditions::{ConditionType, Finding, Reason, finding};
 use crd::nats_backup::Phase;
 use crd::nats_restore::{Progress, Selection};
-use k8s_openapi::jiff::Timestamp;
 
 use crate::cluster::observed::Observed;
 use crate::context::Context;
@@ -96,17 +95,8 @@ pub async fn apply(
     };
     Ok(Some(match backup::restore(&target, request).await {
         Ok(answer) => restore::answered(old, answer, observed.now),
-        Err(error) => unanswered(old, error.public(), observed.now),
+        Err(error) => restore::noted(old, old.phase, error.public(), observed.now),
     }))
-}
-
-/// The progress after a request has failed. Only an image that lacks `fromNewest` makes a repetition pointless.
-fn unanswered(old: &Progress, error: String, now: Timestamp) -> Progress {
-    if error.contains("unknown field \"newest\"") {
-        let message = "the broker image predates fromNewest: upgrade it, or set sourceClusterId instead";
-        return restore::noted(old, Phase::Failed, message.to_owned(), now);
-    }
-    restore::noted(old, old.phase, error, now)
 }
 
 /// The value of `status.bootstrap`, given the `progress` of a reconcile that got that far.
@@ -249,6 +239,7 @@ fn older_storage(observed: &Observed<'_>) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use api::jetstream::backup::Info;
+    use k8s_openapi::jiff::Timestamp;
     use serde_json::{Value, json};
 
     use super::*;
@@ -310,14 +301,6 @@ mod tests {
     fn a_failed_bootstrap_is_repeated_only_after_a_change() {
         assert_eq!(planned(&spec(), &in_phase("Failed", 2), 100, true).request, None);
         assert!(planned(&spec(), &in_phase("Failed", 1), 100, true).request.is_some());
-    }
-
-    #[test]
-    fn only_an_image_without_from_newest_turns_an_error_into_a_failure() {
-        let phase =
-            |error: &str| unanswered(&Progress::default(), error.to_owned(), Timestamp::UNIX_EPOCH).phase;
-        assert_eq!(phase(r#"server error: invalid JSON: json: unknown field "newest""#), Phase::Failed);
-        assert_eq!(phase("server error: JetStream system temporarily unavailable"), Phase::Pending);
     }
 
     #[test]

@@ -73,8 +73,7 @@ pub fn restart_fields(old: &str, new: &Options) -> Vec<String> {
     };
     config::diff(&old, new)
         .into_iter()
-        // Servers of earlier releases refuse to reload the operator's JWT.
-        .filter(|change| change.class != ReloadClass::Hot || change.path == "operator")
+        .filter(|change| change.class != ReloadClass::Hot)
         .map(|change| change.path)
         .take(FIELDS_MAX)
         .collect()
@@ -100,12 +99,13 @@ mod tests {
     }
 
     #[test]
-    fn a_new_jwt_of_the_operator_restarts_servers_that_may_be_unable_to_reload_it() {
-        let key = jwt::KeyPair::new_operator();
-        let [old, new] = [1, 2].map(|issued_at| {
-            let token = jwt::OperatorClaims::new(key.public_key()).encode(&key, issued_at).unwrap();
+    fn only_another_key_of_the_operator_restarts_the_servers() {
+        let (key, other) = (jwt::KeyPair::new_operator(), jwt::KeyPair::new_operator());
+        let [old, renewed, replaced] = [(&key, 1), (&key, 2), (&other, 2)].map(|(key, issued_at)| {
+            let token = jwt::OperatorClaims::new(key.public_key()).encode(key, issued_at).unwrap();
             format!("operator: {token}, resolver: MEMORY")
         });
-        assert_eq!(restart_fields(&old, &load(&new).unwrap()), ["operator"]);
+        assert_eq!(restart_fields(&old, &load(&renewed).unwrap()), [""; 0]);
+        assert_eq!(restart_fields(&old, &load(&replaced).unwrap()), ["operator"]);
     }
 }

@@ -18,10 +18,8 @@ pub(super) fn current(observed: &Observed<'_>, servers: i32) -> BTreeMap<String,
     let live = &observed.live;
     let stored = live.config.as_ref().and_then(|it| check::load(&it.text).ok());
     let mut stored = stored.map(|options| options.locations()).unwrap_or_default();
-    // Both came with the same release. Older servers would be reloaded for nothing.
-    let is_supported = live.servers.iter().any(|it| it.faults().is_some_and(|it| it.leaderless.is_some()));
     // A changed hash would give a rejected configuration another attempt.
-    if !is_supported || rollback::rejection(observed).is_some() {
+    if rollback::rejection(observed).is_some() {
         return stored;
     }
     let locate = |ordinal| {

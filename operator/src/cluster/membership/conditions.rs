@@ -205,7 +205,7 @@ fn with_error(message: String, outcome: &Outcome) -> String {
 
 /// `Stalled`, if replication needs the user to act.
 #[must_use]
-pub fn stalled(observed: &Observed<'_>, outcome: &Outcome, revision: Option<&String>) -> Option<Finding> {
+pub fn stalled(observed: &Observed<'_>, outcome: &Outcome) -> Option<Finding> {
     let health = observed.raft.as_ref()?;
     if health.state == State::DataLost {
         return Some(finding(ConditionType::Stalled, true, Reason::DataLost, data_lost(observed, health)));
@@ -217,20 +217,8 @@ pub fn stalled(observed: &Observed<'_>, outcome: &Outcome, revision: Option<&Str
     if let Some(message) = outage::stranded_streams(observed, health) {
         return Some(finding(ConditionType::Stalled, true, Reason::NoLeader, message));
     }
-    if let Some(Change::Blocked(streams)) = &outcome.change {
-        return Some(finding(
-            ConditionType::Stalled,
-            true,
-            Reason::ScaleDownBlocked,
-            blocked(observed, streams),
-        ));
-    }
-    let mut updated = observed.live.servers.iter().filter(|server| revision == Some(&server.revision));
-    let image = &updated.find(|server| server.lacks_replication())?.image;
-    let message = format!(
-        "image {image} does not support JetStream replication: upgrade spec.image, or set replicas to 1"
-    );
-    Some(finding(ConditionType::Stalled, true, Reason::ReplicationUnsupported, message))
+    let Some(Change::Blocked(streams)) = &outcome.change else { return None };
+    Some(finding(ConditionType::Stalled, true, Reason::ScaleDownBlocked, blocked(observed, streams)))
 }
 
 /// `Progressing`, during a membership change.

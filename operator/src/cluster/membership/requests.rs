@@ -4,7 +4,7 @@ use api::Time;
 use api::jetstream::request::ServerRescue;
 use crd::annotation;
 use kube::runtime::events::EventType;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::changes::Change;
 use super::{Outcome, upgrade};
@@ -13,11 +13,8 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::events;
 use crate::live::pvc::Pvc;
-use crate::nats::client::{self, Target};
+use crate::nats::client::Target;
 use crate::nats::system;
-
-/// With this field of an evacuation, rebalancing fills the server again if the scale-down is cancelled.
-const TEMPORARY: &str = "temporary";
 
 fn target(observed: &Observed<'_>, name: &str) -> Option<Target> {
     let access = observed.access().ok()??;
@@ -31,8 +28,9 @@ pub(super) async fn change_membership(
     outcome: &mut Outcome,
 ) -> Result<(), Error> {
     let (subject, request) = match &outcome.change {
+        // After a temporary evacuation, rebalancing fills the server again if the scale-down is cancelled.
         Some(Change::Evacuate { server, .. }) => {
-            (system::EVACUATE, json!({ "peer": server, TEMPORARY: true }))
+            (system::EVACUATE, json!({ "peer": server, "temporary": true }))
         }
         Some(Change::StepDown(to)) => (system::STEP_DOWN, json!({ "placement": { "preferred": to } })),
         Some(Change::Remove(server)) => (system::REMOVE, json!({ "peer": server })),
@@ -45,7 +43,7 @@ pub(super) async fn change_membership(
     });
     let Some(target) = target else { return Ok(()) };
     context.writer.checkpoint()?;
-    if let Err(error) = send(&target, subject, request).await {
+    if let Err(error) = system::administer(&target, subject, &request).await {
         tracing::warn!(cluster = observed.identity.name, subject, %error, "membership request failed");
         outcome.request_error = Some(format!("{subject} failed: {error}"));
         return Ok(());
@@ -79,17 +77,6 @@ pub(super) async fn change_membership(
         _ => {}
     }
     Ok(())
-}
-
-/// Sends a request. A meta leader that predates rebalancing, perhaps in a linked cluster, gets it without [`TEMPORARY`].
-async fn send(target: &Target, subject: &str, mut request: Value) -> Result<(), client::Error> {
-    match system::administer(target, subject, &request).await {
-        Err(client::Error::Refused(text)) if text.contains(&format!("unknown field \"{TEMPORARY}\"")) => {
-            request.as_object_mut().and_then(|fields| fields.remove(TEMPORARY));
-            system::administer(target, subject, &request).await
-        }
-        result => result,
-    }
 }
 
 fn pod_of<'a>(observed: &Observed<'_>, server: &'a str) -> &'a str {

@@ -189,9 +189,8 @@ fn empty_pods_are_added_only_once_the_cluster_id_is_known() {
 
     cluster.recorded = MetaGroup::default();
     cluster.jetstream(0).meta = None;
-    assert!(cluster.servers[0].lacks_replication());
     assert_eq!(cluster.scale(3), (1, Some(Change::Bootstrap)));
-    assert_eq!(cluster.roll().0, [0], "the image can be upgraded meanwhile");
+    assert_eq!(cluster.roll().0, [0], "the image can be changed meanwhile");
 }
 
 #[test]
@@ -624,7 +623,7 @@ fn the_volume_of_a_lost_node_is_dispensable_only_with_proof() {
     for (found, expected) in [
         (risk(true, |_| ()), "set aside"),
         (risk(false, |it| it.jetstream(0).faults = Some(listing(&["A/r1"]))), "A/r1"),
-        (risk(false, |it| it.jetstream(0).faults = Some(ServerFaults::default())), "too old"),
+        (risk(false, |it| it.jetstream(0).faults = Some(ServerFaults::default())), "still be running"),
         (risk(false, |it| it.meta(0).replicas[3].offline = false), "still be running"),
         (risk(false, |it| it.servers[3].report = None), "c-3 to be reachable"),
         (

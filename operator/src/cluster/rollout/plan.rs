@@ -174,11 +174,6 @@ fn candidate<'a>(stale: &[&'a Server], raft: Option<&Health>) -> Option<&'a Serv
 /// Why the Raft groups cannot do without `candidate` yet.
 fn raft_obstacle(candidate: &Server, rollout: &Rollout<'_>) -> Option<String> {
     let health = rollout.raft?;
-    if let Some(old) =
-        rollout.servers.iter().find(|server| server.lacks_replication() && server.pod != candidate.pod)
-    {
-        return Some(format!("{} to run an image that supports replication", old.pod));
-    }
     // A server that has not joined holds no replicas.
     let wipes_a_member = rollout.ephemeral && health.is_shared;
     if (rollout.expected.len() == 1 && !wipes_a_member)

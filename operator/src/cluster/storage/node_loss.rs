@@ -90,9 +90,7 @@ pub fn risk(
             && server.meta().is_some_and(|meta| meta.replicas.iter().any(|it| it.name == lost && it.offline))
     };
     if !others().any(is_witness) {
-        return Some(format!(
-            "{lost} may still be running, or the broker image is too old to list its streams"
-        ));
+        return Some(format!("{lost} may still be running"));
     }
     volume.is_some_and(|it| it.has_set_aside_copies).then(|| "it has copies that were set aside".to_owned())
 }
