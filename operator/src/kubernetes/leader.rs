@@ -68,8 +68,7 @@ impl Scope {
     /// Whether the holder of `lease` may reconcile some of the same resources.
     fn overlaps(&self, lease: &Lease) -> bool {
         let annotations = lease.annotations();
-        // Older operators use one name for every scope, and no annotations.
-        let Some(theirs) = annotations.get(WATCH_NAMESPACES) else { return lease.name_any() == LEASE };
+        let Some(theirs) = annotations.get(WATCH_NAMESPACES) else { return false };
         annotations.get(CONTROLLER_CLASS) == Some(&self.class)
             && (theirs.is_empty()
                 || self.namespaces.is_empty()
@@ -183,19 +182,7 @@ impl Elector {
 
     /// Whether an operator with an overlapping scope holds another Lease.
     async fn has_rival(&mut self) -> kube::Result<bool> {
-        let leases = match self.api.list(&ListParams::default()).await {
-            Ok(leases) => leases.items,
-            // A role written for an older operator. Without the list, only a shared Lease keeps scopes apart.
-            Err(kube::Error::Api(status)) if status.code == 403 => {
-                if !self.scope.namespaces.is_empty() {
-                    tracing::warn!("cannot list Leases, so operators of one controller class share a Lease");
-                    self.scope.namespaces.clear();
-                    self.name = self.scope.lease_name();
-                }
-                return Ok(false);
-            }
-            Err(error) => return Err(error),
-        };
+        let leases = self.api.list(&ListParams::default()).await?.items;
         self.seen.retain(|name, _| leases.iter().any(|lease| lease.name_any() == *name));
         let mut found = false;
         for lease in &leases {

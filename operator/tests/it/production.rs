@@ -366,33 +366,6 @@ async fn operators_of_one_class_lead_together_only_if_their_namespaces_differ() 
     first.release().await;
     let (mut one, mut other) = (candidate(&["b", "d"]), candidate(&["b", "e"]));
     assert_ne!(tokio::join!(one.try_acquire(), other.try_acquire()), (true, true));
-
-    let old = json!({ "metadata": { "name": "myelin-operator" }, "spec": { "holderIdentity": "old" } });
-    world.api::<Lease>().create(&PostParams::default(), &serde_json::from_value(old).unwrap()).await.unwrap();
-    let mut upgraded = candidate(&["f"]);
-    assert!(!upgraded.try_acquire().await, "an older operator does not record its namespaces");
-    tokio::time::timeout(PATIENCE, upgraded.acquire()).await.expect("the silent holder's Lease expires");
-}
-
-#[tokio::test]
-async fn an_operator_that_may_not_list_leases_uses_the_shared_one() {
-    let world = World::empty().await;
-    let metadata = json!({ "name": "leases", "namespace": world.namespace });
-    let (group, verbs) = ("rbac.authorization.k8s.io", ["create", "delete", "get", "update"]);
-    let role = json!({
-        "apiVersion": format!("{group}/v1"), "kind": "Role", "metadata": metadata,
-        "rules": [{ "apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": verbs }],
-    });
-    let binding = json!({
-        "apiVersion": format!("{group}/v1"), "kind": "RoleBinding", "metadata": metadata,
-        "roleRef": { "apiGroup": group, "kind": "Role", "name": "leases" },
-        "subjects": [{ "apiGroup": group, "kind": "User", "name": "old-role" }],
-    });
-    crate::rights::install(&world.client, vec![role, binding]).await;
-    let client = kube::Client::try_from(apiserver::config_of(Some("old-role")).await).unwrap();
-    let mut elector = Elector::new(client, &world.namespace, "pod", None).watching(&["a".to_owned()]);
-    tokio::time::timeout(PATIENCE, elector.acquire()).await.unwrap();
-    world.api::<Lease>().get("myelin-operator").await.unwrap();
 }
 
 #[tokio::test]
