@@ -25,13 +25,16 @@ impl Refusals {
     ) -> Result<Option<T>, Error> {
         match result {
             Err(Error::Kube(error)) if is_refusal(&error) => {
-                let kind = K::kind(&()).into_owned();
-                let text = format!("Kubernetes refused {kind} `{name}`: {}", describe(&error));
-                self.0.push((kind, text));
+                self.add::<K>(format!("Kubernetes refused {} `{name}`: {}", K::kind(&()), describe(&error)));
                 Ok(None)
             }
             result => result.map(Some),
         }
+    }
+
+    /// Records that a `K` was not written.
+    pub fn add<K: Object>(&mut self, cause: String) {
+        self.0.push((K::kind(&()).into_owned(), cause));
     }
 
     /// Applies an object, and tolerates a refusal.

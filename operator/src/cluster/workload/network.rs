@@ -66,8 +66,14 @@ pub async fn apply(
             refusals.delete::<Service>(writer, identity, &live.name_any()).await?;
         }
     }
-    let result = apply_policy(context, observed, &plan.policy).await;
-    refusals.tolerate::<NetworkPolicy, _>(&identity.name, result).map(drop)
+    match apply_policy(context, observed, &plan.policy).await {
+        // No later step needs the policy, and an application's own may have had this name first.
+        Err(error @ Error::OwnedByOther { .. }) if observed.cluster.spec.network_policy.is_none() => {
+            refusals.add::<NetworkPolicy>(error.to_string());
+            Ok(())
+        }
+        result => refusals.tolerate::<NetworkPolicy, _>(&identity.name, result).map(drop),
+    }
 }
 
 /// Policies add up, so the default one would open the ports that another has closed. It then gives way.

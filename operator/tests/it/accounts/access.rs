@@ -108,6 +108,22 @@ async fn the_default_network_policy_opens_nothing_that_another_has_closed() {
     }
 }
 
+#[tokio::test]
+async fn a_network_policy_that_has_the_name_of_the_default_one_stays_and_stops_no_reload() {
+    let world = World::with_servers().await;
+    let egress = json!({ "podSelector": { "matchLabels": { "app": "web" } }, "policyTypes": ["Egress"] });
+    let own = apply::<NetworkPolicy>(&world, "demo", egress).await.unwrap();
+    for limit in [8, 9] {
+        world.apply("demo", cluster(json!({ "clients": { "maxConnections": limit } }))).await.unwrap();
+        let status = world.until_condition("demo", "ConfigApplied", "True", "Applied").await.status.unwrap();
+        assert!(status.message.contains("NetworkPolicy `demo` exists"), "{}", status.message);
+    }
+    assert_eq!(world.api::<NetworkPolicy>().get("demo").await.unwrap(), own);
+    delete::<NetworkPolicy>(&world, "demo").await;
+    world.until_ready("demo").await;
+    assert_eq!(admitted(&world, "monitor", 8222).await.len(), 1);
+}
+
 async fn service_type(world: &World) -> Option<String> {
     world.api::<Service>().get_opt("demo").await.unwrap()?.spec?.type_
 }
