@@ -1,11 +1,13 @@
 //! Reports retained data: the streams and consumers whose owner mark names a resource that is gone.
 //!
-//! A stream's resource reports its consumers. An Account or NatsCluster reports its streams.
+//! A stream's resource reports its consumers. An Account or NatsCluster reports its streams, and the consumers that hold
+//! or block messages in a stream that never had a resource.
 
 use std::collections::BTreeMap;
 
 use api::jetstream::consumer::ConsumerInfo;
 use api::jetstream::stream::{Retention, StreamConfig, StreamState};
+use crd::jetstream::metadata::OWNER;
 use crd::jetstream::status::{RETAINED_MAX, Retained};
 use kube::runtime::events::EventType;
 use kube::{Resource, ResourceExt};
@@ -44,16 +46,23 @@ pub fn of_removed_account(stream: Retained) -> Retained {
     Retained { effect: effect.to_owned(), command: format!("nats request {subject} ''"), ..stream }
 }
 
-/// The entry for a consumer.
+/// Whether a stream has consumers that could hold or block messages, and no resource to report on them.
 #[must_use]
-pub fn consumer(of: &StreamConfig, info: &ConsumerInfo) -> Retained {
+pub fn has_unwatched_consumers(config: &StreamConfig, state: &StreamState) -> bool {
+    state.consumer_count > 0 && config.retention != Retention::Limits && !config.metadata.contains_key(OWNER)
+}
+
+/// The candidate for a consumer.
+#[must_use]
+pub fn consumer(account: &str, of: &StreamConfig, info: ConsumerInfo) -> Candidate {
     let messages = info.num_pending.saturating_add_signed(info.num_ack_pending);
     let effect = match of.retention {
         Retention::Limits => "keeps its position",
         Retention::Interest => "keeps every message that it has not acknowledged in the stream",
         Retention::WorkQueue => "keeps other consumers from its jobs",
     };
-    entry("", (&of.name, &info.name), messages, effect.to_owned())
+    let entry = entry(account, (&of.name, &info.name), messages, effect.to_owned());
+    (entry, Some(info.config.unwrap_or_default().metadata))
 }
 
 fn entry(account: &str, (stream, consumer): (&str, &str), messages: u64, effect: String) -> Retained {

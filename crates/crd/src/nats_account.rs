@@ -257,7 +257,7 @@ pub struct NatsAccountStatus {
     /// The use of its storage quotas. Absent without a quota.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_use: Option<QuotaUse>,
-    /// Up to 100 streams of the account whose resources were deleted.
+    /// Up to 100 streams and consumers of the account whose resources were deleted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retained: Vec<crate::jetstream::status::Retained>,
 }

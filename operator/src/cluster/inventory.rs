@@ -1,5 +1,9 @@
 //! The streams of a NatsCluster that no resource reports on: retained ones, and those with a single copy.
 
+use std::collections::BTreeSet;
+
+use api::jetstream::stream::StreamConfig;
+use api::monitor::StreamDetail;
 use crd::conditions::Reason;
 use crd::jetstream::status::{RETAINED_MAX, Retained};
 use crd::{NatsCluster, NatsClusterStatus};
@@ -24,20 +28,44 @@ pub async fn survey(context: &Context, observed: &Observed<'_>) -> Option<Vec<Re
     retained::survey(context, cluster, (known, total), candidates(observed)).await
 }
 
-async fn candidates(observed: &Observed<'_>) -> Result<Vec<Candidate>, Problem> {
+/// The [details](system::stream_details) from every server.
+///
+/// # Errors
+/// If one of them does not answer.
+pub async fn streams(
+    observed: &Observed<'_>,
+    consumers_of: Option<&str>,
+) -> Result<Vec<(String, StreamDetail)>, Problem> {
     let (access, mut all) = (observed.access()?, Vec::new());
-    for server in &observed.live.servers {
-        let target = access.as_ref().and_then(|access| access.target(server));
+    for ordinal in 0..observed.live.size().max(1) {
+        let server = observed.live.servers.iter().find(|server| server.ordinal == ordinal);
+        let target = access.as_ref().zip(server).and_then(|(access, server)| access.target(server));
         let target =
-            target.ok_or_else(|| Problem::transient(Reason::Unreachable, "a server has no address"))?;
-        for (account, stream) in system::stream_details(&target).await? {
-            let mut config = stream.config.unwrap_or_default();
-            config.name = stream.name;
-            let entry = retained::stream(&account, &config, &stream.state);
-            all.push(match is_removed(observed.cluster, &account) {
-                true => (retained::of_removed_account(entry), None),
-                false => (entry, Some(config.metadata)),
-            });
+            target.ok_or_else(|| Problem::transient(Reason::Unreachable, "a server is not running"))?;
+        all.extend(system::stream_details(&target, consumers_of).await?);
+    }
+    Ok(all)
+}
+
+async fn candidates(observed: &Observed<'_>) -> Result<Vec<Candidate>, Problem> {
+    let (mut all, mut unwatched) = (Vec::new(), BTreeSet::new());
+    for (account, stream) in streams(observed, None).await? {
+        let config = StreamConfig { name: stream.name, ..stream.config.unwrap_or_default() };
+        let entry = retained::stream(&account, &config, &stream.state);
+        if is_removed(observed.cluster, &account) {
+            all.push((retained::of_removed_account(entry), None));
+            continue;
+        }
+        unwatched.extend(retained::has_unwatched_consumers(&config, &stream.state).then_some(account));
+        all.push((entry, Some(config.metadata)));
+    }
+    for account in unwatched {
+        for (_, stream) in streams(observed, Some(&account)).await? {
+            if let Some(config) =
+                stream.config.filter(|it| retained::has_unwatched_consumers(it, &stream.state))
+            {
+                all.extend(stream.consumers.into_iter().map(|it| retained::consumer(&account, &config, it)));
+            }
         }
     }
     Ok(all)

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::jetstream::account::AccountStats;
+use api::jetstream::stream::StreamInfo;
 use crd::annotation;
 use crd::conditions::{self, ConditionType, Finding, Reason, finding};
 use crd::jetstream::status::{AccountStatus, AccountUsage, LIST_MAX, RETAINED_MAX, Retained, Server};
@@ -132,11 +133,15 @@ async fn log_in(
     let stats = shared.account(&js).await?;
     let server = report::server_status(&server, stats.api.level);
     let streams = async {
-        let all = js.streams(|_| true).await?;
-        Ok(all
-            .into_iter()
-            .map(|it| (retained::stream("", &it.config, &it.state), Some(it.config.metadata)))
-            .collect())
+        let mut all = Vec::new();
+        for StreamInfo { config, state, .. } in js.streams(|_| true).await? {
+            if retained::has_unwatched_consumers(&config, &state) {
+                let consumers = js.consumers(&config.name, |_| true).await?;
+                all.extend(consumers.into_iter().map(|it| retained::consumer("", &config, it)));
+            }
+            all.push((retained::stream("", &config, &state), Some(config.metadata)));
+        }
+        Ok(all)
     };
     let retained = Box::pin(retained::survey(&state.context, account, (known, stats.streams), streams)).await;
     Ok(Login { server, stats, retained })

@@ -378,6 +378,16 @@ fn existing<C: Config>(
         return plan;
     }
     let unmarked = ownership != Ownership::Ours;
+    // The owner mark lets `Recreate` delete the data, so it needs a spec that can be applied as an update.
+    let is_adoptable = || validate(&marked(&wanted, rules)).is_ok();
+    // The mark of a resource that is gone would have the data reported as retained, so even `preventUpdate` replaces it.
+    if rules.prevent_update && unmarked && rules.mark.is_some() && present.metadata().contains_key(OWNER) {
+        let mut next = marked(present, rules);
+        next.metadata_mut().retain(|key, _| key != OWNER || is_adoptable());
+        if validate(&next).is_ok() {
+            return new_mark(next, "replacing the owner mark");
+        }
+    }
     if changes.is_empty() && (!unmarked || rules.mark.is_none() || rules.prevent_update) {
         let kept: Vec<String> = rules.kept.iter().map(ToString::to_string).collect();
         let reason = match kept.is_empty() {
@@ -390,11 +400,8 @@ fn existing<C: Config>(
     let adopts = unmarked && (!rules.applied || rules.spec_changed || changes.is_empty());
     if rules.drift != DriftPolicy::Correct && (rules.prevent_update || !adopts && !rules.spec_changed) {
         let next = marked(present, rules);
-        // The owner mark lets `Recreate` delete the data, so restore it only if the spec can be applied as an update.
-        let is_adoptable = || validate(&marked(&wanted, rules)).is_ok();
         if unmarked && !rules.prevent_update && is_adoptable() && validate(&next).is_ok() {
-            let step = Step::Update(Box::new(next));
-            return Plan { adopts: true, ..Plan::new(step, "restoring the owner mark", Vec::new()) };
+            return new_mark(next, "restoring the owner mark");
         }
         let why = if rules.prevent_update { "preventUpdate is true" } else { "driftPolicy is not Correct" };
         return Plan::new(Step::Leave, format!("the server differs from the spec, and {why}"), changes);
@@ -421,6 +428,10 @@ fn existing<C: Config>(
     }
 }
 
+fn new_mark<C>(config: C, reason: &str) -> Plan<C> {
+    Plan { adopts: true, ..Plan::new(Step::Update(Box::new(config)), reason, Vec::new()) }
+}
+
 /// The changed fields, without the owner mark and the fields that the server overrides.
 fn differences<C: Config>(present: &C, wanted: &C, rules: &Rules) -> Vec<Change> {
     let mut present = present.clone();
@@ -438,7 +449,7 @@ fn foreign<C>(ownership: &Ownership, rules: &Rules, changes: &[Change]) -> Optio
             "this name is already managed by {other}: delete one of the two resources, which keeps the data, or choose another name"
         )),
         (Ownership::Elsewhere(cluster), _) => refuse(format!(
-            "this name is managed from another Kubernetes cluster ({cluster}): choose another name, or, if that cluster is gone, set the chart value clusterId to its id"
+            "this name is managed from another Kubernetes cluster ({cluster}): choose another name, or, if its resource there is gone, remove {OWNER} from the metadata or set the chart value clusterId to that id"
         )),
         (Ownership::Unmarked, AdoptionPolicy::Never) => refuse(
             "this name already exists on the server, and adoptionPolicy is Never: choose another name, or set adoptionPolicy to Adopt"

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use api::jetstream::consumer::ConsumerInfo;
 use api::jetstream::stream::{Retention, StreamInfo};
 use kube::runtime::events::EventType;
 
@@ -26,8 +25,7 @@ pub(super) async fn check_consumers<K: Asset>(
             return Ok(Vec::new());
         }
         let all = js.consumers(&config.name, |_| true).await?;
-        let candidate = |it: ConsumerInfo| (consumer(config, &it), it.config.map(|own| own.metadata));
-        Ok(all.into_iter().map(candidate).collect())
+        Ok(all.into_iter().map(|it| consumer("", config, it)).collect())
     };
     let known = (status.retained(), stream.state.consumer_count);
     if let Some(found) = survey(&reconciler.state.context, reconciler.object, known, consumers).await {

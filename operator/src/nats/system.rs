@@ -80,9 +80,9 @@ pub struct JetStreamReport {
     pub is_volume_low: bool,
     /// Whether the volume is full, so that file streams refuse messages.
     pub is_volume_full: bool,
-    /// Quarantines, clock skew and a slow disk; `None` if its version does not report them.
+    /// Quarantines, clock skew and a slow disk.
     pub faults: Option<ServerFaults>,
-    /// The cluster version; `None` if its release does not report it.
+    /// The cluster version.
     pub upgrade: Option<UpgradeInfo>,
     /// Bytes reserved by the `max_bytes` of file streams.
     pub reserved_storage: i64,
@@ -90,7 +90,7 @@ pub struct JetStreamReport {
     pub reserved_memory: i64,
     /// How many more replicated streams `max_ha_assets` allows; `None` without a limit.
     pub free_ha_assets: Option<i64>,
-    /// The server's view of the meta group; `None` if its version does not support replication.
+    /// The server's view of the meta group; `None` on a standalone server.
     pub meta: Option<MetaClusterInfo>,
     /// The stream groups that this server leads; `None` if the request failed.
     pub groups: Option<Vec<Group>>,
@@ -175,13 +175,19 @@ pub async fn replicas(target: &Target) -> Result<Vec<Replica>, Error> {
     streams(&mut connection, JszOptions { config: true, ..JszOptions::default() }, replica).await
 }
 
-/// Lists every stream that has a replica on a server, with its account and its configuration.
+/// Lists every stream that has a replica on a server, with its account and its configuration. With `consumers_of`, lists
+/// the streams of that account which the server leads, with their consumers.
 ///
 /// # Errors
 /// If the server does not answer.
-pub async fn stream_details(target: &Target) -> Result<Vec<(String, StreamDetail)>, Error> {
+pub async fn stream_details(
+    target: &Target,
+    consumers_of: Option<&str>,
+) -> Result<Vec<(String, StreamDetail)>, Error> {
     let mut connection = Connection::open(target, INBOX_PREFIX).await?;
-    let options = JszOptions { config: true, ..JszOptions::default() };
+    let (account, consumer) = (consumers_of.unwrap_or_default().to_owned(), consumers_of.is_some());
+    let options =
+        JszOptions { account, consumer, stream_leader_only: consumer, config: true, ..JszOptions::default() };
     streams(&mut connection, options, |account, stream| (account.to_owned(), stream.clone())).await
 }
 

@@ -372,7 +372,7 @@ pub struct AccountStatus {
     /// Up to 32 resources that use this Account.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dependants: Vec<String>,
-    /// Up to 100 streams of the account whose resources were deleted.
+    /// Up to 100 streams and consumers of the account whose resources were deleted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retained: Vec<Retained>,
 }

@@ -20,6 +20,7 @@ use super::{
 };
 use crate::data_loss::until_warning;
 use crate::lifecycle::event_reasons;
+use crate::replication::{publish, request};
 use crate::support::broker::Person;
 use crate::support::objects::{spec, with};
 use crate::support::world::{World, settings};
@@ -222,6 +223,32 @@ async fn a_retained_stream_keeps_its_subjects_and_is_reported_until_it_is_remove
 }
 
 #[tokio::test]
+async fn data_that_a_resource_adopts_without_updating_it_is_no_longer_retained() {
+    let (world, broker, _) = shipped_world().await;
+    let person = broker.person("a");
+    let frozen = |spec, change| merged(merged(spec, json!({ "preventUpdate": true })), change);
+    for (name, change) in
+        [("same", json!({})), ("larger", json!({ "maxMsgs": 5 })), ("unfit", json!({ "storage": "memory" }))]
+    {
+        ready::<Stream>(&world, name, stream(name, json!({}))).await;
+        ready::<Consumer>(&world, name, consumer(name, "c", json!({}))).await;
+        delete::<Consumer>(&world, name).await;
+        delete::<Stream>(&world, name).await;
+        until_retained::<Account>(&world, "main", 1).await;
+        ready::<Stream>(&world, name, frozen(stream(name, json!({})), change)).await;
+        until_retained::<Account>(&world, "main", 0).await;
+        until_retained::<Stream>(&world, name, 1).await;
+        let renamed = frozen(consumer(name, "c", json!({})), json!({}));
+        ready::<Consumer>(&world, &format!("{name}-renamed"), renamed).await;
+        until_retained::<Stream>(&world, name, 0).await;
+        let config = person.js().stream(name).await.unwrap().unwrap().config;
+        // A mark would let `Recreate` delete the stream that does not fit.
+        let is_marked = config.metadata.contains_key(::crd::jetstream::metadata::OWNER);
+        assert_eq!((config.max_msgs, is_marked), (-1, name != "unfit"), "{name}");
+    }
+}
+
+#[tokio::test]
 async fn a_cluster_and_its_accounts_name_their_retained_streams() {
     let mut world = World::with_node().await;
     let metrics = world.start_shipped_operator().await;
@@ -254,6 +281,36 @@ async fn a_cluster_and_its_accounts_name_their_retained_streams() {
         (found[0].command == "nats request '$JS.API.ACCOUNT.PURGE.SHOP' ''").then_some(())
     })
     .await;
+}
+
+#[tokio::test]
+async fn the_retained_consumer_of_a_stream_without_a_resource_is_reported_with_the_streams() {
+    let mut world = World::with_node().await;
+    world.start_shipped_operator().await;
+    world.secret("users", &[("app", "x")]).await;
+    world.apply("demo", with(spec(1), json!({ "jetstream": {} }))).await.unwrap();
+    world.until_ready("demo").await;
+    let on_demo = |fields| merged(json!({ "clusterRef": { "name": "demo" } }), fields);
+    apply::<Account>(&world, "main", on_demo(json!({}))).await.unwrap();
+    request(&world, "$JS.API.STREAM.CREATE.orders", r#"{"name":"orders","retention":"interest"}"#).await;
+    for name in ["dropped", "kept"] {
+        ready::<Consumer>(&world, name, on_demo(json!({ "streamName": "orders", "durableName": name })))
+            .await;
+    }
+    publish(&world).await;
+    delete::<Consumer>(&world, "dropped").await;
+    let found = [
+        until_retained::<NatsCluster>(&world, "demo", 1).await,
+        until_retained::<Account>(&world, "main", 1).await,
+    ];
+    for it in found.iter().flatten() {
+        assert_eq!((it.messages, &*it.command), (1, "nats consumer rm orders dropped"));
+    }
+
+    ready::<Consumer>(&world, "again", on_demo(json!({ "streamName": "orders", "durableName": "dropped" })))
+        .await;
+    until_retained::<NatsCluster>(&world, "demo", 0).await;
+    until_retained::<Account>(&world, "main", 0).await;
 }
 
 #[tokio::test]
