@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use crd::conditions::Reason;
+use crd::jetstream::metadata::OWNER;
 use crd::jetstream::options::{self, AssetOptions};
 use crd::jetstream::{Account, Consumer, KeyValue, ObjectStore, Stream};
 use crd::nats_account::{DeletionPolicy, FINALIZER, Key};
@@ -15,12 +16,15 @@ use serde_json::json;
 
 use super::failure::Failure;
 use super::listing;
+use crate::cluster::inventory;
 use crate::cluster::observed::Observed;
+use crate::connection::problem::Problem;
 use crate::context::Context;
 use crate::error::Error;
 use crate::events;
 use crate::kubernetes::writer::Object;
 use crate::nats::system;
+use crate::owners::{Holder, Owner};
 
 /// How long a retained account waits for the deletion to begin of a resource that deletes its data through it. An
 /// uninstall deletes them together with the account, in any order.
@@ -89,9 +93,9 @@ async fn finalize(
     }
     if has_data && deletes {
         context.writer.checkpoint()?;
-        if let Err(cause) = purge(observed, &account.account_name()).await {
+        if let Err(cause) = Box::pin(purge(context, observed, &account.account_name())).await {
             return Ok(Some(format!(
-                "the streams cannot be deleted ({cause}): wait for the cluster, or set deletionPolicy to Retain"
+                "the streams cannot be deleted yet ({cause}); to keep them, set deletionPolicy to Retain"
             )));
         }
     }
@@ -149,13 +153,26 @@ async fn first_user<K: Object>(context: &Context, account: &NatsAccount) -> Resu
     Ok(objects.find(is_awaited).map(|object| format!("{} `{}`", K::kind(&()), Key::of(&object))))
 }
 
-async fn purge(observed: &Observed<'_>, account: &str) -> Result<(), String> {
-    let access = observed.access().map_err(|error| error.to_string())?;
-    let target = access
-        .and_then(|access| access.target(observed.informed_server()?))
-        .ok_or("JetStream is unavailable")?;
+/// Deletes the account's streams, unless one may have a resource. The marks also show those that log in as a user.
+async fn purge(context: &Context, observed: &Observed<'_>, account: &str) -> Result<(), Problem> {
+    let here = context.cluster_id().await?;
+    for (_, stream) in inventory::streams(observed, None).await?.into_iter().filter(|(own, _)| own == account)
+    {
+        let metadata = stream.config.unwrap_or_default().metadata;
+        let is_free = match Owner::of(here, &metadata) {
+            Some(owner) => matches!(owner.find(&context.client).await?, Holder::Gone),
+            None => !metadata.contains_key(OWNER),
+        };
+        if !is_free {
+            let text =
+                format!("the resource of stream `{}` may still exist: delete it or that stream", stream.name);
+            return Err(Problem::transient(Reason::OwnedByOther, text));
+        }
+    }
+    let target = observed.access()?.and_then(|access| access.target(observed.informed_server()?));
+    let target = target.ok_or_else(|| Problem::transient(Reason::Unreachable, "JetStream is unavailable"))?;
     tracing::info!(cluster = observed.identity.name, account, "deleting the streams of an account");
-    system::administer(&target, &system::purge(account), &json!({})).await.map_err(|error| error.public())
+    Ok(system::administer(&target, &system::purge(account), &json!({})).await?)
 }
 
 /// Removes the finalizer. If the account `may_leave_streams`, an event says so.

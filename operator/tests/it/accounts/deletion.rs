@@ -1,6 +1,6 @@
 //! What the deletion of a NatsCluster or a NatsAccount keeps.
 
-use ::crd::jetstream::Stream;
+use ::crd::jetstream::{Account, Stream};
 use ::crd::{NatsAccount, NatsCluster, NatsUser};
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Secret};
 use kube::api::DeleteParams;
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::client::{Client, login_of};
 use super::resources::{account, connect, two_namespaces, user};
-use super::{cluster, merge, until_reason};
+use super::{cluster, merge, server_ip, until_reason};
 use crate::jetstream::{apply, delete, until_gone, until_ready};
 use crate::support::objects::with;
 use crate::support::until;
@@ -97,6 +97,30 @@ async fn an_account_that_says_delete_deletes_only_what_no_other_resource_declare
     delete::<Stream>(&world, "orders").await;
     delete::<NatsAccount>(&world, "renamed").await;
     assert_eq!(messages(&mut recreate(&world, &world, other, deleting).await, "orders").await, Value::Null);
+}
+
+#[tokio::test]
+async fn an_account_that_says_delete_spares_a_stream_whose_resource_logs_in_as_a_user() {
+    let world = World::with_servers().await;
+    world.apply("demo", cluster(json!({}))).await.unwrap();
+    let deleting = json!({ "deletionPolicy": "Delete" });
+    let mut web = shop(&world, &world, deleting.clone()).await;
+    delete::<Stream>(&world, "orders").await;
+    let login = json!({ "secret": { "name": "web-nats" }, "user": "username", "password": "password" });
+    let url = format!("nats://{}:4222", server_ip(&world).await);
+    apply::<Account>(&world, "login", json!({ "servers": [url], "user": login })).await.unwrap();
+    apply::<Stream>(&world, "orders", json!({ "account": "login", "name": "orders" })).await.unwrap();
+    until_ready::<Stream>(&world, "orders").await;
+
+    world.api::<NatsAccount>().delete("shop", &DeleteParams::default()).await.unwrap();
+    let message = until_reason::<NatsAccount>(&world, "shop", "Deleting").await["message"].to_string();
+    assert!(message.contains("the resource of stream `orders`"), "{message}");
+    assert_eq!(messages(&mut web, "orders").await, 1);
+
+    let retain = json!({ "spec": { "deletionPolicy": "Retain" } });
+    merge::<Stream>(&world, "orders", retain).await;
+    delete::<Stream>(&world, "orders").await;
+    assert_eq!(messages(&mut recreate(&world, &world, web, deleting).await, "orders").await, Value::Null);
 }
 
 #[tokio::test]
