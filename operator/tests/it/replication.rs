@@ -212,6 +212,14 @@ async fn the_status_gives_the_way_out_of_losing_most_or_all_volumes() {
     let (world, before) = start(servers(3)).await;
     orders(&world, 3, &[]).await;
     publish(&world).await;
+    // The ack needed only the two servers that lose their volumes.
+    until("the survivor's copy", async || {
+        let info = request(&world, "$JS.API.STREAM.INFO.orders", "").await;
+        let has_all =
+            |replica: &Value| replica["current"] == true && replica["lag"].as_u64().unwrap_or(0) == 0;
+        info["cluster"]["replicas"].as_array()?.iter().all(has_all).then_some(())
+    })
+    .await;
     lose_volumes(&world, &[0, 1]).await;
     assert_eq!(follow_advice(&world, "QuorumLost").await.cluster_id, before.cluster_id);
     assert_message_is_kept(&world).await;
@@ -232,12 +240,16 @@ async fn two_servers_get_a_warning_but_their_rollout_suggests_no_rescue() {
     let (world, _) = start(servers(2)).await;
     world.until_condition("demo", "FaultTolerant", "False", "TwoServers").await;
     world.apply_with("demo", servers(2), json!({ RESTART_AT: "now" })).await.unwrap();
-    until("the end of the rollout", async || {
-        let status = json!(world.cluster("demo").await.status).to_string();
-        assert!(!status.contains(UNSAFE_META_RESCUE) && !status.contains("QuorumLost"), "{status}");
-        event_reasons(&world, "demo").await.iter().any(|reason| reason == "RolloutFinished").then_some(())
-    })
-    .await;
+    // Each step gets its own time limit.
+    for (reason, count) in [("PodRestarting", 1), ("PodRestarting", 2), ("RolloutFinished", 1)] {
+        until(reason, async || {
+            let status = json!(world.cluster("demo").await.status).to_string();
+            assert!(!status.contains(UNSAFE_META_RESCUE) && !status.contains("QuorumLost"), "{status}");
+            let reasons = event_reasons(&world, "demo").await;
+            (reasons.iter().filter(|it| *it == reason).count() >= count).then_some(())
+        })
+        .await;
+    }
     let reasons = event_reasons(&world, "demo").await;
     assert!(
         reasons.iter().any(|it| it == "TwoServers") && reasons.iter().all(|it| it != "QuorumLost"),
