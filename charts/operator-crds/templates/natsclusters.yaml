@@ -2416,9 +2416,7 @@ spec:
                         x-kubernetes-int-or-string: true
                     type: object
                   rebalance:
-                    description: |-
-                      Moves replicas and leaders until the servers are evenly loaded. If omitted, this is enabled, except in
-                      a NatsCluster that an operator without this field created.
+                    description: Moves replicas and leaders until the servers are evenly loaded. Enabled if omitted.
                     nullable: true
                     properties:
                       enabled:
@@ -5136,7 +5134,7 @@ spec:
                 properties:
                   enabledByDefault:
                     default: false
-                    description: Whether rebalancing is enabled while jetstream.rebalance is omitted.
+                    description: Always true. Without it, a rollback of the operator to 0.1.0 would turn rebalancing off.
                     type: boolean
                   message:
                     description: The move in progress, or why there is none.
@@ -5148,7 +5146,7 @@ spec:
                     type: integer
                   state:
                     default: ''
-                    description: Balanced, Moving, Waiting, Paused, Disabled, or Unsupported with a broker image that predates it.
+                    description: Balanced, Moving, Waiting, Paused or Disabled.
                     type: string
                 type: object
               replicas:
@@ -5157,7 +5155,7 @@ spec:
                 format: int32
                 type: integer
               retained:
-                description: Up to 100 streams whose resources were deleted.
+                description: Up to 100 streams and consumers whose resources were deleted.
                 items:
                   description: A stream or consumer whose resource was deleted.
                   properties:

@@ -505,7 +505,7 @@ spec:
                     type: integer
                 type: object
               retained:
-                description: Up to 100 streams of the account whose resources were deleted.
+                description: Up to 100 streams and consumers of the account whose resources were deleted.
                 items:
                   description: A stream or consumer whose resource was deleted.
                   properties:
