@@ -228,7 +228,7 @@ async fn a_dead_letter_stays_if_its_republish_would_lose_a_message() {
 async fn the_command_reports_the_letters_that_left_without_being_counted() {
     let Some((server, mut js)) = failed_queue(3).await else { return };
     js.until("STREAM.INFO.DEAD", "it has the dead letters", |info| info["state"]["messages"] == 3).await;
-    js.ok("STREAM.UPDATE.WORK", queue(json!({"max_msgs": 1, "discard": "new"}))).await;
+    js.ok("STREAM.UPDATE.WORK", queue(json!({"max_msgs": 1}))).await;
     let interfere = async {
         js.until("STREAM.INFO.WORK", "the first job is back", |info| info["state"]["messages"] == 1).await;
         js.ok("STREAM.MSG.DELETE.DEAD", json!({"seq": 3})).await;
