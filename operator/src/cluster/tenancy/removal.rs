@@ -153,19 +153,28 @@ async fn first_user<K: Object>(context: &Context, account: &NatsAccount) -> Resu
     Ok(objects.find(is_awaited).map(|object| format!("{} `{}`", K::kind(&()), Key::of(&object))))
 }
 
-/// Deletes the account's streams, unless one may have a resource. The marks also show those that log in as a user.
+/// Deletes the account's streams, unless one or its consumer may have a resource. The marks also show those that log in as a user.
 async fn purge(context: &Context, observed: &Observed<'_>, account: &str) -> Result<(), Problem> {
     let here = context.cluster_id().await?;
-    for (_, stream) in inventory::streams(observed, None).await?.into_iter().filter(|(own, _)| own == account)
-    {
-        let metadata = stream.config.unwrap_or_default().metadata;
+    let mut marked = Vec::new();
+    // Only the leader lists a stream's consumers, and a stream without a leader must count too.
+    for consumers_of in [None, Some(account)] {
+        let streams = inventory::streams(observed, consumers_of).await?;
+        for (_, stream) in streams.into_iter().filter(|(own, _)| own == account) {
+            let name = format!("stream `{}`", stream.name);
+            marked.extend(stream.consumers.into_iter().map(|it| {
+                (format!("consumer `{}` of {name}", it.name), it.config.unwrap_or_default().metadata)
+            }));
+            marked.extend(consumers_of.is_none().then(|| (name, stream.config.unwrap_or_default().metadata)));
+        }
+    }
+    for (name, metadata) in marked {
         let is_free = match Owner::of(here, &metadata) {
             Some(owner) => matches!(owner.find(&context.client).await?, Holder::Gone),
             None => !metadata.contains_key(OWNER),
         };
         if !is_free {
-            let text =
-                format!("the resource of stream `{}` may still exist: delete it or that stream", stream.name);
+            let text = format!("the resource of {name} may still exist: delete it or that stream");
             return Err(Problem::transient(Reason::OwnedByOther, text));
         }
     }

@@ -1,6 +1,6 @@
 //! What the deletion of a NatsCluster or a NatsAccount keeps.
 
-use ::crd::jetstream::{Account, Stream};
+use ::crd::jetstream::{Account, Consumer, Stream};
 use ::crd::{NatsAccount, NatsCluster, NatsUser};
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Secret};
 use kube::api::DeleteParams;
@@ -111,6 +111,10 @@ async fn an_account_that_says_delete_spares_a_stream_whose_resource_logs_in_as_a
     apply::<Account>(&world, "login", json!({ "servers": [url], "user": login })).await.unwrap();
     apply::<Stream>(&world, "orders", json!({ "account": "login", "name": "orders" })).await.unwrap();
     until_ready::<Stream>(&world, "orders").await;
+    let worker =
+        json!({ "account": "login", "streamName": "orders", "durableName": "w", "deletionPolicy": "Retain" });
+    apply::<Consumer>(&world, "worker", worker).await.unwrap();
+    until_ready::<Consumer>(&world, "worker").await;
 
     world.api::<NatsAccount>().delete("shop", &DeleteParams::default()).await.unwrap();
     let message = until_reason::<NatsAccount>(&world, "shop", "Deleting").await["message"].to_string();
@@ -120,6 +124,13 @@ async fn an_account_that_says_delete_spares_a_stream_whose_resource_logs_in_as_a
     let retain = json!({ "spec": { "deletionPolicy": "Retain" } });
     merge::<Stream>(&world, "orders", retain).await;
     delete::<Stream>(&world, "orders").await;
+    until("the account to wait for the consumer", async || {
+        let message = until_reason::<NatsAccount>(&world, "shop", "Deleting").await["message"].to_string();
+        message.contains("the resource of consumer `w` of stream `orders`").then_some(())
+    })
+    .await;
+    assert_eq!(messages(&mut web, "orders").await, 1);
+    delete::<Consumer>(&world, "worker").await;
     assert_eq!(messages(&mut recreate(&world, &world, web, deleting).await, "orders").await, Value::Null);
 }
 
