@@ -44,6 +44,7 @@ pub(crate) struct ObjectStore {
     /// Every object that was ever stored.
     pub(crate) everything: Arc<MemoryBucket>,
     pub(crate) conditions: BucketConditions,
+    pub(crate) refuses_deletes: bool,
     /// The directories with a deletion since the last check.
     pub(crate) pruned: BTreeSet<String>,
     pub(crate) counts: BTreeMap<&'static str, u64>,
@@ -60,6 +61,7 @@ impl ObjectStore {
             contents: Arc::default(),
             everything: Arc::default(),
             conditions: BucketConditions::CALM,
+            refuses_deletes: false,
             pruned: BTreeSet::new(),
             counts: BTreeMap::new(),
             writes: BTreeMap::new(),
@@ -178,6 +180,10 @@ impl Bucket for SimBucket {
     }
 
     fn delete(&self, keys: Vec<String>) -> Pending<()> {
+        if self.store.lock().refuses_deletes {
+            let refusal = BucketError::Unavailable("deletes are denied".to_owned());
+            return self.request(None, |_| std::future::ready(Err(refusal)).boxed());
+        }
         self.write(Write::Delete(keys))
     }
 }

@@ -175,12 +175,9 @@ impl Ctx {
         if decode::is_object_or_array(&self.request.message.payload) { self.body() } else { Ok(T::default()) }
     }
 
-    /// Parses a body for an endpoint that is never strict and reports no offsets.
+    /// Parses a body for an endpoint that is never strict.
     pub(super) fn loose_body<T: DeserializeOwned + Default>(&self) -> Result<T, ApiError> {
-        decode::decode_one(&self.request.message.payload).map_err(|error| {
-            let text = error.to_string();
-            ErrorCode::INVALID_JSON.because(text.split(" at offset ").next().unwrap_or_default())
-        })
+        Ok(decode::decode_one(&self.request.message.payload)?)
     }
 
     pub(super) fn stream_request(&self) -> Result<Box<StreamRequest>, ApiError> {

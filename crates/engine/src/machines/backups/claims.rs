@@ -21,6 +21,8 @@ use crate::peer::frame::BackupFrame;
 use crate::runtime::input::Change;
 
 const PERIOD_MAX: Duration = Duration::from_secs(10);
+/// Old claims are deleted once there are so many.
+const DELETE_BATCH: usize = 16;
 
 /// How long a listing is trusted, and the shortest time between two claims.
 fn period(cx: &Context) -> Duration {
@@ -148,35 +150,36 @@ impl Claimant {
                 tracing::warn!("JetStream backup: {problem}");
             }
             self.problem.replace(problem);
-            if failures > 0 || renews && result.is_ok_and(|is_done| !is_done) {
+            let pause = result.ok().flatten();
+            if renews && pause.is_none() {
                 self.request_renewal();
             }
             match failures {
-                0 => cx.sleep(period(cx)).await,
+                0 => cx.sleep(pause.unwrap_or_else(|| period(cx))).await,
                 _ => cx.back_off(failures).await,
             }
         }
     }
 }
 
-/// Moves the backup if its directory is contested. Otherwise replaces the claim if it `renews`. Returns false if this
-/// server could not act as the meta leader.
-async fn update(cx: &Context, renews: bool) -> Result<bool, Error> {
+/// Moves the backup if its directory is contested. Otherwise replaces the claim if it `renews`. Returns the time until
+/// the next claim, or `None` if this server could not act as the meta leader.
+async fn update(cx: &Context, renews: bool) -> Result<Option<Duration>, Error> {
     let listed = cx.cluster.claims().await?;
     // After the barrier, the catalogue has every claim of this cluster that the listing can have.
     if is_contested(cx, &listed) && change(&cx.shared, Change::Barrier).await.is_err() {
-        return Ok(false);
+        return Ok(None);
     }
     let own = own_claim(cx);
     let claim = Claim { serial: own.claim.serial + 1, token: cx.shared.host.random() };
     if own.moved.is_some_and(|own| own.to != cx.cluster.id.0) {
-        return Ok(false);
+        return Ok(None);
     } else if own.claim.is_contested(&listed) {
-        return Ok(leave(cx, claim).await);
+        return Ok(leave(cx, claim).await.then(|| period(cx)));
     }
     cx.was_uncontested.set(true);
     if !renews {
-        return Ok(true);
+        return Ok(Some(period(cx)));
     }
     // A cluster whose claims never arrive must not count past those of another writer.
     let mut replaced = listed;
@@ -185,14 +188,19 @@ async fn update(cx: &Context, renews: bool) -> Result<bool, Error> {
         replaced.push(own.claim);
     }
     if !commit(cx, BackupClaim { claim, ..own }).await {
-        return Ok(false);
+        return Ok(None);
     }
     cx.cluster.write_claim(claim).await?;
-    // An old claim does no harm, and the retention reports a bucket that refuses deletes.
-    if let Err(error) = cx.cluster.delete_claims(&replaced).await {
+    if replaced.len() >= DELETE_BATCH
+        && let Err(error) = cx.cluster.delete_claims(&replaced).await
+    {
+        // The retention reports a bucket that refuses deletes. Every write lists the claims, so they must not pile up.
         tracing::debug!("JetStream backup: {error}");
+        if replaced.len() >= 2 * DELETE_BATCH {
+            return Ok(Some(cx.prune_period().max(period(cx))));
+        }
     }
-    Ok(true)
+    Ok(Some(period(cx)))
 }
 
 async fn commit(cx: &Context, next: BackupClaim) -> bool {

@@ -133,6 +133,24 @@ fn restarts_elections_and_outages_of_the_bucket_move_no_backup() {
     set_conditions(&backups, MILLISECOND, 0);
     add(&mut bed, "last");
     assert_eq!((directory(&mut bed), restored(&mut bed, None).unwrap().len()), (id, 14));
-    bed.run_for(3 * INTERVAL);
-    assert_eq!(objects(&backups).keys().filter(|key| key.contains("/claims/")).count(), 1);
+    assert!((1..=16).contains(&claims(&backups)));
+}
+
+fn claims(backups: &Backups) -> usize {
+    objects(backups).keys().filter(|key| key.contains("/claims/")).count()
+}
+
+#[test]
+fn claims_do_not_pile_up_even_if_the_bucket_refuses_deletes() {
+    for (refuses_deletes, most) in [(false, 16), (true, 34)] {
+        let backups = Backups { retention: Duration::from_secs(8 * 3600), ..backups() };
+        backups.store.lock().refuses_deletes = refuses_deletes;
+        let (mut bed, _) = original(&backups, 1, 1);
+        let counts = Vec::from_iter((0..60).map(|_| {
+            add(&mut bed, "more");
+            claims(&backups)
+        }));
+        assert!(counts.iter().all(|count| (1..=most).contains(count)), "{counts:?}");
+        assert_eq!(restored(&mut bed, None).unwrap().len(), 61);
+    }
 }
