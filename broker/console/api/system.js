@@ -2,14 +2,12 @@
 
 /** @import { Session } from '../nats/session.js' */
 /** @import { Client, Cluster, Jsz, MetaGroup, Report, Statsz } from './types.js' */
-import { Failure, describe, isFailure } from '../nats/failure.js';
+import { describe, isFailure } from '../nats/failure.js';
 import { accountProblems, checked } from './jetstream.js';
 
 export const CLIENTS_PER_SERVER_MAX = 256;
 /** Above this many replicas on a server, leaders and lag are not requested. */
 export const DETAILED_STREAMS_MAX = 1024;
-/** The answer of an earlier release to the system account's request for problems. */
-const NOT_ENABLED_FOR_ACCOUNT = 10_039;
 
 /**
  * @typedef {{name: string, id: string, cluster?: string, ver: string}} Identity
@@ -64,8 +62,6 @@ export async function allProblems(session) {
   } catch (error) {
     if (isFailure(error, 'disconnected', 'login')) throw error;
     if (isFailure(error, 'no-responders')) return 'No server with JetStream answered.';
-    if (error instanceof Failure && error.code === NOT_ENABLED_FOR_ACCOUNT)
-      return 'This release reports them only to a user of each account.';
     return describe(error);
   }
 }

@@ -81,7 +81,7 @@
  * @typedef {{count: number, oldest?: number | null}} JobState
  * @typedef {{id: string, name?: string, address?: string, running: number, pulls: number}} Worker
  *
- * @typedef {object} Jobs A leader of an earlier release does not report them.
+ * @typedef {object} Jobs
  * @property {JobState} waiting
  * @property {JobState} running
  * @property {JobState} retrying

@@ -75,7 +75,7 @@ export function scopeOf({ totals, complete }) {
 }
 
 /** @type {Reported} */
-const UNCHECKED = { severity: 'info', kind: 'Unchecked', detail: 'It has no leader, or one of an earlier release.' };
+const UNCHECKED = { severity: 'info', kind: 'Unchecked', detail: 'It has no leader.' };
 
 /** @param {{health?: Health}} info Of a stream or consumer. */
 export const problemsOf = ({ health }) => (health?.problems ?? [UNCHECKED]).map(reported);

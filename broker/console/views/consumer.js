@@ -82,7 +82,7 @@ export const consumer = {
   },
 };
 
-/** The figures of a leader that does not report the states of jobs. @param {Consumer} info */
+/** The figures of a consumer without a report of its jobs. @param {Consumer} info */
 function counters(info) {
   const held = info.subjects_ack_pending;
   return stats([

@@ -6,14 +6,27 @@
 //! closes.
 
 use bytes::Bytes;
-use protocol::info::VersionRange;
+use protocol::info::{Info, VersionRange};
 
-/// Frame versions that this server advertises in route INFO. Version 2 adds the `FLOW` operation.
-pub const FRAME_VERSIONS: VersionRange = VersionRange { min: 1, max: CREDIT_VERSION };
-/// The frame version that adds a connection for replication.
-pub const REPLICATION_SLOT_VERSION: u32 = 3;
-/// The frame version that adds the `CREDIT` operation.
-pub(super) const CREDIT_VERSION: u32 = 4;
+/// Frame versions that this server advertises in the INFO of routes and gateways. They also cover `FLOW`, `CREDIT` and
+/// the connection for replication.
+pub const FRAME_VERSIONS: VersionRange = VersionRange { min: 4, max: 4 };
+
+/// Whether the server that sent `info` has a frame version in common with this one.
+pub fn speaks_frames(info: &Info) -> bool {
+    info.myelin_frames.is_some_and(|versions| versions.overlaps(FRAME_VERSIONS))
+}
+
+/// Logs the remedy if `info` is from a Myelin server without a common frame version. It is treated like nats-server.
+pub fn warn_of_other_release(info: &Info) {
+    let Some(VersionRange { min, max }) = info.myelin_frames.filter(|_| !speaks_frames(info)) else { return };
+    tracing::warn!(
+        "Server {:?} has frame versions {min} to {max}, but this server has version {}, so they exchange messages \
+         without replication or flow control: upgrade one release at a time, or stop all servers and upgrade them together",
+        info.server_name,
+        FRAME_VERSIONS.max,
+    );
+}
 
 /// Selects the connection that carries a frame, so that small frames do not wait behind large ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,8 +71,8 @@ pub struct PeerInfo {
     pub jetstream: bool,
     /// JetStream domain.
     pub domain: Option<String>,
-    /// Negotiated frame version, or `None` if frames cannot be exchanged.
-    pub frame_version: Option<u32>,
+    /// Whether frames can be exchanged.
+    pub speaks_frames: bool,
     /// Whether all connections to the peer use TLS.
     pub tls: bool,
 }

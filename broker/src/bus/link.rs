@@ -14,7 +14,6 @@ use routing::interest::{Announce, Line};
 use routing::permission::Permissions;
 
 use super::congestion::PAUSED_MAX;
-use super::frames::CREDIT_VERSION;
 use super::frames::Lane;
 use super::layout::{Layout, Slot};
 use super::link_kind::{Gateway, Kind, Leafnode};
@@ -65,8 +64,8 @@ pub struct Agreement {
     pub origin_unsub: bool,
     /// The peer understands the origin of a leafnode without a cluster.
     pub marks_leafnodes: bool,
-    /// Negotiated version of peer frames.
-    pub frame_version: Option<u32>,
+    /// The peer understands `FRAME`, `FLOW` and `CREDIT`.
+    pub speaks_frames: bool,
     /// The peer understands `WORKER`.
     pub names_workers: bool,
     /// Whether the connection uses TLS.
@@ -85,7 +84,7 @@ impl Agreement {
             traces: false,
             origin_unsub: false,
             marks_leafnodes: false,
-            frame_version: None,
+            speaks_frames: false,
             names_workers: false,
             tls: false,
         }
@@ -445,14 +444,9 @@ impl Link {
         })
     }
 
-    /// Whether the peer understands `FLOW`.
-    pub fn has_flow_control(&self) -> bool {
-        self.agreement.frame_version.is_some_and(|version| version >= 2)
-    }
-
     /// Whether the link uses `CREDIT`. On a gateway, a window per round trip would be too low a rate.
     pub fn uses_credit(&self) -> bool {
-        matches!(self.kind, Kind::Route) && self.agreement.frame_version >= Some(CREDIT_VERSION)
+        matches!(self.kind, Kind::Route) && self.agreement.speaks_frames
     }
 
     /// Records the peer's request to pause or resume a subject.
@@ -481,7 +475,7 @@ impl Link {
 
     /// Whether frames can be sent now.
     pub(super) fn accepts_frames(&self) -> bool {
-        self.agreement.frame_version.is_some() && self.ready.load(Ordering::Acquire) && !self.out.is_closing()
+        self.agreement.speaks_frames && self.ready.load(Ordering::Acquire) && !self.out.is_closing()
     }
 
     /// Buffers a frame, unless it is too large or the backlog exceeds the lane's limit.

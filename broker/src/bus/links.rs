@@ -332,7 +332,7 @@ impl Links {
             name: peer.info.server_name.clone(),
             jetstream: peer.info.jetstream,
             domain: Some(peer.info.domain.clone()).filter(|domain| !domain.is_empty()),
-            frame_version: peer.slots.values().find_map(|link| link.agreement.frame_version),
+            speaks_frames: peer.slots.values().any(|link| link.agreement.speaks_frames),
             tls: peer.slots.values().all(|link| link.agreement.tls),
         };
         self.peers.read().iter().map(describe).collect()

@@ -60,7 +60,7 @@ pub use closed::ClosedClients;
 pub use congestion::{Congestion, PAUSED_MAX};
 pub use credentials::Presented;
 pub use domain_aliases::domain_aliases;
-pub use frames::{FRAME_VERSIONS, FrameHandler, Lane, PeerInfo, REPLICATION_SLOT_VERSION};
+pub use frames::{FRAME_VERSIONS, FrameHandler, Lane, PeerInfo, speaks_frames, warn_of_other_release};
 pub use handler::{Delivery, Handler, Message, Origin};
 pub use inboxes::StreamSubjects;
 pub use layout::{Layout, Slot};

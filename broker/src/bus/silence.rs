@@ -59,9 +59,7 @@ pub async fn watch_routes(bus: Arc<Bus>) {
             let id = &routes[0].agreement.peer_id;
             // JetStream's heartbeats show a loss before any message is sent into it.
             let has_heartbeats = bus.options().jetstream.enabled
-                && peers
-                    .iter()
-                    .any(|peer| peer.server_id == *id && peer.jetstream && peer.frame_version.is_some());
+                && peers.iter().any(|peer| peer.server_id == *id && peer.jetstream && peer.speaks_frames);
             let (watch, stall_watch) =
                 watches.entry_ref(id.as_str()).or_insert(earlier.remove(id).unwrap_or_default());
             let rtt = routes.iter().filter_map(|route| route.rtt()).min().unwrap_or_default();

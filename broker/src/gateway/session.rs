@@ -16,7 +16,10 @@ use super::announce::Announcer;
 use super::handshake::{self, Refusal};
 use super::{Running, gossip, info};
 use crate::bus::gateways::{Connection, EVERYTHING, Filter, Mode, Modes};
-use crate::bus::{Agreement, Direction, FRAME_VERSIONS, Gateway, Kind, Link, PeerInfo, Remote, extension};
+use crate::bus::{
+    Agreement, Direction, Gateway, Kind, Link, PeerInfo, Remote, extension, speaks_frames,
+    warn_of_other_release,
+};
 use crate::peer::{self, Context, Driver, Handshake, HandshakeError, Label, Session, TRACING_PROTO};
 use crate::transport::input::Input;
 use crate::transport::stream::{ReadHalf, WriteHalf};
@@ -142,18 +145,21 @@ fn describe(
     tls: Option<tls::Session>,
     is_outbound: bool,
 ) -> Connection {
+    if is_outbound {
+        warn_of_other_release(info);
+    }
     let peer = PeerInfo {
         server_id: info.server_id.clone(),
         name: info.server_name.clone(),
         jetstream: info.jetstream,
         domain: Some(info.domain.clone()).filter(|domain| !domain.is_empty()),
-        frame_version: info.myelin_frames.and_then(|versions| versions.negotiate(FRAME_VERSIONS)),
+        speaks_frames: speaks_frames(info),
         tls: tls.is_some(),
     };
     let agreement = Agreement {
         headers: info.headers,
         traces: info.headers && info.proto >= TRACING_PROTO,
-        frame_version: peer.frame_version,
+        speaks_frames: peer.speaks_frames,
         tls: peer.tls,
         ..Agreement::single(peer.server_id.clone(), peer.name.clone())
     };

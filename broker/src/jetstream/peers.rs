@@ -17,7 +17,7 @@ pub(super) fn routes(bus: &Bus, tunnel: Option<&TunnelDriver>) -> Routes {
     let routed = routed.map(|peer| RoutedPeer {
         server_id: peer.server_id.into(),
         name: peer.name,
-        speaks_frames: peer.frame_version.is_some(),
+        speaks_frames: peer.speaks_frames,
         remote_cluster: None,
     });
     // Listed before the remotes are read, so that a hub's servers never appear without the extension.
@@ -56,9 +56,7 @@ fn gateways(bus: &Bus, options: &Options) -> Vec<Gateway> {
     let describe = |name: &String| {
         let state = match connected.iter().find(|(cluster, _)| cluster == name) {
             None => GatewayState::Down,
-            Some((_, peer)) if is_in_domain(options, peer) && peer.frame_version.is_some() => {
-                GatewayState::SameDomain
-            }
+            Some((_, peer)) if is_in_domain(options, peer) && peer.speaks_frames => GatewayState::SameDomain,
             Some(_) => GatewayState::Unrelated,
         };
         Gateway { name: name.clone(), state }

@@ -6,7 +6,7 @@
 //!
 //! A filter also needs another consumer if the stream holds a matching message for another session that arrived after
 //! the consumer's start, or if it is forbidden and its undelivered messages take half of `max_ack_pending`.
-//! Below cluster version 4, each subject gets its own consumer, and keeps it after the upgrade.
+//! If nats-server holds the streams, each subject gets its own consumer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -216,7 +216,6 @@ impl Consumers {
 #[serde(default)]
 struct Entry {
     filter_subject: String,
-    /// Since cluster version 4.
     #[serde(rename = "myelin_sids", skip_serializing_if = "Vec::is_empty")]
     other_sids: Vec<String>,
     #[serde(flatten)]

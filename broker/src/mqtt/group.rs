@@ -58,7 +58,7 @@ impl Group {
     }
 
     /// Whether the share name is its own token.
-    pub(super) fn has_plain_name(&self) -> bool {
+    fn has_plain_name(&self) -> bool {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
         self.name_len <= PLAIN_NAME_BYTES_MAX && self.key[..self.name_len].bytes().all(is_plain)
     }

@@ -53,7 +53,7 @@ pub(super) struct Record {
     /// Outgoing QoS 2 exchanges, oldest first. Filled only while the record is read or written.
     #[serde(rename = "myelin_exchanges", skip_serializing_if = "Vec::is_empty")]
     pub(super) exchanges: Vec<Exchange>,
-    /// The latest timestamp of their messages, in Unix nanoseconds. Older releases do not write it.
+    /// The latest timestamp of their messages, in Unix nanoseconds. A stored record may lack it.
     #[serde(rename = "myelin_newest_exchange", skip_serializing_if = "Option::is_none")]
     pub(super) newest_exchange: Option<u64>,
     /// Written only by a connection that ends, and removed by the next one.
@@ -65,10 +65,6 @@ pub(super) struct Record {
     /// When the session ends, in Unix milliseconds. Written only by a connection that ends.
     #[serde(rename = "myelin_expires_at", skip_serializing_if = "Option::is_none")]
     pub(super) expires_at: Option<u64>,
-    /// The owner with which MQTT 5 first used the session. Servers of an earlier release cancel a delayed will
-    /// only if it is unchanged.
-    #[serde(rename = "myelin_lineage", skip_serializing_if = "String::is_empty")]
-    pub(super) lineage: String,
     /// The options that differ from the default, by the subject of the filter.
     #[serde(rename = "myelin_options", skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) options: BTreeMap<String, MqttOptions>,

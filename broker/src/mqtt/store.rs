@@ -1,6 +1,7 @@
 //! The MQTT streams of one account, and the JetStream API calls on them.
 //!
-//! `$MQTT_msgs` reports the active cluster version in the metadata `_myelin.cluster_version`.
+//! nats-server may hold the streams, across a leafnode connection for example. Only Myelin adds the metadata
+//! `_myelin.cluster_version` to `$MQTT_msgs`.
 //!
 //! The first version 5 client sets `allow_msg_ttl` on `$MQTT_sess`, `$MQTT_msgs` and `$MQTT_rmsgs`. If that
 //! fails, the server warns, and still delivers no expired message.
@@ -124,8 +125,8 @@ pub(super) struct Store {
     /// Whether enabling TTLs was tried since then, and whether the streams accept them.
     is_ttl_settled: AtomicBool,
     allows_ttl: AtomicBool,
-    /// Whether JetStream has reported cluster version 4 or later.
-    is_upgraded: AtomicBool,
+    /// Whether `$MQTT_msgs` has shown that Myelin holds it.
+    is_held_by_myelin: AtomicBool,
     preparing: tokio::sync::Mutex<()>,
     /// The history of the stream of messages for which the sessions have made their consumers.
     messages_history: Mutex<Option<String>>,
@@ -149,7 +150,7 @@ impl Store {
             is_ready: AtomicBool::new(false),
             is_ttl_settled: AtomicBool::new(false),
             allows_ttl: AtomicBool::new(false),
-            is_upgraded: AtomicBool::new(false),
+            is_held_by_myelin: AtomicBool::new(false),
             preparing: tokio::sync::Mutex::new(()),
             messages_history: Mutex::default(),
         }
@@ -268,7 +269,7 @@ impl Store {
             ErrorCode::NO_ACCOUNT,
         ];
         let summary = optional(self.summary(MESSAGES).await, &absent).ok()?;
-        summary.iter().for_each(|summary| self.note_version(summary));
+        summary.iter().for_each(|summary| self.note_holder(summary));
         Some(summary.is_some())
     }
 
@@ -276,7 +277,7 @@ impl Store {
     /// publish that the stream either knows as a duplicate or refuses.
     pub(super) async fn remembers(&self, subject: &[u8], id: &str) -> Result<bool, StoreError> {
         // nats-server may remember the ID of a publish that it refuses, and would then drop the message itself.
-        if !self.is_upgraded() {
+        if !self.is_held_by_myelin() {
             return Ok(false);
         }
         let headers = message::header_block(&[
@@ -302,20 +303,20 @@ impl Store {
         }
     }
 
-    /// Whether sessions and messages may use what servers before cluster version 4 would discard.
-    pub(super) fn is_upgraded(&self) -> bool {
-        self.is_upgraded.load(Relaxed)
+    /// Whether Myelin holds the streams, so that sessions and messages may use forms that nats-server would misread.
+    pub(super) fn is_held_by_myelin(&self) -> bool {
+        self.is_held_by_myelin.load(Relaxed)
     }
 
-    /// Refuses such a feature until the upgrade is finalized.
-    pub(super) fn require_upgrade(&self, feature: &str) -> Result<(), String> {
-        if self.is_upgraded() {
+    /// Refuses such a feature if nats-server holds the streams.
+    pub(super) fn require_myelin(&self, feature: &str) -> Result<(), String> {
+        if self.is_held_by_myelin() {
             return Ok(());
         }
-        // The version is polled only while a client stays connected, so the next one asks again.
+        // The stream is polled only while a client stays connected, so the next one asks again.
         self.is_ready.store(false, Relaxed);
         Err(format!(
-            "{feature} needs JetStream at cluster version 4; upgrade all servers and finalize the upgrade"
+            "{feature} needs MQTT streams that Myelin holds; move the streams of this account from nats-server"
         ))
     }
 
@@ -384,16 +385,16 @@ impl Store {
         Ok(None)
     }
 
-    /// Records the cluster version and the first history that the stream of messages shows.
+    /// Records the kind of server and the first history that the stream of messages shows.
     fn note_stream(&self, name: &str, summary: &Summary) {
         if name == MESSAGES {
             self.messages_history.lock().get_or_insert_with(|| summary.history());
-            self.note_version(summary);
+            self.note_holder(summary);
         }
     }
 
-    fn note_version(&self, messages: &Summary) {
-        self.is_upgraded
+    fn note_holder(&self, messages: &Summary) {
+        self.is_held_by_myelin
             .fetch_or(messages.config["metadata"][metadata::CLUSTER_VERSION].is_string(), Relaxed);
     }
 

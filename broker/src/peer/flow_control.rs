@@ -41,7 +41,7 @@ impl FlowControl {
             encode::flow(&mut lines, over.account.as_bytes(), &over.subject, false);
         }
         if let Some(new) = congestion
-            && link.has_flow_control()
+            && link.agreement.speaks_frames
             && self.paused.len() < PAUSED_MAX
             && (new.is_local() || (new.is_route() && link.gateway().is_some()))
             && !self.paused.iter().any(|known| known.account == new.account && known.subject == new.subject)

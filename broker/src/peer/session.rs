@@ -254,10 +254,10 @@ impl<D: Driver> Session<D> {
                     self.driver.rtt_measured(&mut self.context);
                 }
             }
-            Op::Frame { size } if link.agreement.frame_version.is_some() => {
+            Op::Frame { size } if link.agreement.speaks_frames => {
                 self.frame = Some((Vec::with_capacity(*size), *size));
             }
-            Op::Flow { account, subject, is_paused } if link.has_flow_control() => {
+            Op::Flow { account, subject, is_paused } if link.agreement.speaks_frames => {
                 link.set_paused(account, subject, *is_paused);
             }
             Op::Credit { bytes } if link.uses_credit() => link.out.add_credit(*bytes),

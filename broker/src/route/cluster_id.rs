@@ -24,9 +24,7 @@ pub(super) async fn announce(service: Arc<RouteService>) {
         tokio::time::sleep(INTERVAL).await;
         let (id, options) = (links.cluster_id(), service.bus.options());
         let mut peers = links.peers();
-        peers.retain(|peer| {
-            peer.jetstream && peer.frame_version.is_some() && peer.domain != options.jetstream.domain
-        });
+        peers.retain(|peer| peer.jetstream && peer.speaks_frames && peer.domain != options.jetstream.domain);
         let before = std::mem::take(&mut sent);
         for link in peers.iter().filter_map(|peer| links.get(&peer.server_id, &Slot::Pool(0))) {
             sent.insert(link.id, id);

@@ -17,9 +17,7 @@ use super::{compression, permissions, session};
 use crate::auth::QUEUE_TIME_MAX;
 use crate::base::clock;
 use crate::base::descriptors::Listener;
-use crate::bus::{
-    Agreement, ClusterName, Conflict, FRAME_VERSIONS, Layout, Link, REPLICATION_SLOT_VERSION, Slot,
-};
+use crate::bus::{Agreement, ClusterName, Conflict, Layout, Link, Slot, speaks_frames};
 use crate::peer::{self, HandshakeOp, Label, TRACING_PROTO};
 use crate::route::RouteService;
 use crate::transport::address::{self, canonical};
@@ -165,8 +163,8 @@ impl Handshake {
             info.server_name.clone_from(&info.server_id);
         }
         let options = self.service.bus.options();
-        let frame_version = info.myelin_frames.and_then(|versions| versions.negotiate(FRAME_VERSIONS));
-        let replicates = info.jetstream && frame_version >= Some(REPLICATION_SLOT_VERSION);
+        let speaks_frames = speaks_frames(&info);
+        let replicates = info.jetstream && speaks_frames;
         let layout = self.service.bus.links.wanted_layout(&options).agree(pool_size(&info), replicates);
         let slot = if layout.pool.is_none() { Slot::Pool(0) } else { slot };
         self.check_slot(&slot, &layout)?;
@@ -184,7 +182,7 @@ impl Handshake {
             traces: info.headers && info.proto >= TRACING_PROTO,
             origin_unsub: info.lnocu || info.ln,
             marks_leafnodes: info.ln,
-            frame_version,
+            speaks_frames,
             names_workers: info.myelin_workers,
             tls: self.wire.out.is_tls(),
         };

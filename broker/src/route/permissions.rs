@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use protocol::client::encode;
-use protocol::error::CloseReason;
 use routing::permission::Permissions;
 
 use super::{RouteService, info};
 use crate::auth::lower_rules;
-use crate::bus::{Link, REPLICATION_SLOT_VERSION};
+use crate::bus::Link;
 
 /// The configured rules, with imports as `publish` and exports as `subscribe`.
 pub(super) fn configured(service: &RouteService) -> Option<Arc<Permissions>> {
@@ -20,10 +19,6 @@ pub(super) fn configured(service: &RouteService) -> Option<Arc<Permissions>> {
 
 /// Applies reloaded rules to an open route. The new INFO makes the peer repeat the interest that was ignored.
 pub(super) fn reload(service: &RouteService, route: &Link) {
-    if route.agreement.frame_version.is_some_and(|version| version < REPLICATION_SLOT_VERSION) {
-        // An older Myelin repeats its interest only on a new connection.
-        return route.out.finish(b"", CloseReason::RouteRemoved);
-    }
     service.bus.set_route_permissions(route, configured(service));
     route.out.append(&encode::info(&info::for_route(service, &route.agreement.slot)));
     route.out.flush();

@@ -12,7 +12,7 @@ use protocol::peer::{Message, PeerOp as Op};
 
 use super::{compression, dial};
 use crate::base::Life;
-use crate::bus::{Account, Link, Remote};
+use crate::bus::{Account, Link, Remote, warn_of_other_release};
 use crate::peer::{Context, Driver, Input, Session};
 use crate::route::RouteService;
 use crate::transport::Flow;
@@ -28,6 +28,7 @@ pub(super) fn start(service: &Arc<RouteService>, route: Arc<Link>, input: Input,
     service.bus.attach(&route);
     service.bus.links.notify_peer_changed(&route.agreement.peer_id);
     if is_new {
+        warn_of_other_release(&info);
         gossip(service, &route, &info);
         service.bus.announce_peers();
     }
@@ -41,7 +42,7 @@ fn gossip(service: &RouteService, route: &Link, info: &Info) {
     for other in service.bus.links.one_per_peer(&route.agreement.peer_id) {
         other.out.append(&line(""));
         // nats-server dials the route of a pinned account only after an INFO that names the account.
-        if other.agreement.frame_version.is_none() {
+        if !other.agreement.speaks_frames {
             for account in route.agreement.layout.pinned.intersection(&other.agreement.layout.pinned) {
                 other.out.append(&line(account));
             }

@@ -46,8 +46,8 @@ async fn frames_ignore_message_limits_and_are_dropped_under_backlog() {
     assert!(events.connected.load(Ordering::SeqCst));
     let peer = b.bus.links.peers().remove(0);
     assert_eq!(
-        (peer.jetstream, peer.domain.as_deref(), peer.frame_version, peer.tls),
-        (true, Some("hub"), Some(4), false)
+        (peer.jetstream, peer.domain.as_deref(), peer.speaks_frames, peer.tls),
+        (true, Some("hub"), true, false)
     );
 
     let mut publisher = Publisher::new(Arc::clone(&b.bus));

@@ -124,7 +124,7 @@ scenario(
 );
 
 scenario(
-  'a leader of an earlier release still has its counters',
+  'a consumer without a report of its jobs still has its counters',
   async (page) => {
     await create('OLD', ['a', 'b', 'c']);
     await take(client, 'OLD.w');

@@ -31,7 +31,6 @@ test('a user who may not ask for problems is told so', () =>
 
 for (const [name, change, reason] of /** @type {const} */ ([
   ['an incomplete answer', { complete: false }, 'Checked only 0 streams'],
-  ['an earlier release', { error: { code: 503, err_code: 10_039 } }, 'only to a user of each account'],
   ['an error', { error: { code: 503, description: 'too busy' } }, 'too busy'],
 ])) {
   test(`${name} does not pass for health`, () =>

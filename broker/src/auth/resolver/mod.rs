@@ -254,7 +254,7 @@ impl Resolver {
     /// On a server without JetStream, waits until a peer serves the account's API. Peers load an account when
     /// they learn of a subscription in it.
     async fn wait_for_jetstream(&self, entry: &Entry) {
-        let has_engine = |peer: &PeerInfo| peer.jetstream && peer.frame_version.is_some();
+        let has_engine = |peer: &PeerInfo| peer.jetstream && peer.speaks_frames;
         let is_remote =
             !self.bus.options().jetstream.enabled && self.bus.links.peers().iter().any(has_engine);
         if is_remote && entry.spec.jetstream.is_some() {

@@ -19,7 +19,7 @@ impl Publisher {
         let plan = self.plan(account, subject);
         let counts = |target: &RouteTarget<Sink>| match &target.sink {
             Sink::Link(link) if target.plain => {
-                !matches!(link.kind, Kind::Route) || link.agreement.frame_version.is_some()
+                !matches!(link.kind, Kind::Route) || link.agreement.speaks_frames
             }
             _ => false,
         };

@@ -95,7 +95,7 @@ pub(super) fn check_topic(cx: &Context, subject: &[u8]) -> Result<(), Close> {
 
 /// The same for the subject of a topic or a filter.
 pub(super) fn check_escapes(store: &Store, subject: &[u8]) -> Result<(), String> {
-    if subject.contains(&b'#') { store.require_upgrade("a space, or a level '*' or '>',") } else { Ok(()) }
+    if subject.contains(&b'#') { store.require_myelin("a space, or a level '*' or '>',") } else { Ok(()) }
 }
 
 #[cold]

@@ -289,14 +289,6 @@ pub(super) fn add_group(cx: &mut Context, group: &Group, filter: &Filter) -> Res
         let error = format!("a session may have {GROUPS_MAX} shared subscriptions");
         return Err(Refused(Reason::QuotaExceeded, error));
     }
-    // An earlier release would remove these from a session that it resumes.
-    if !cx.encoder.is_5() || !group.has_plain_name() {
-        let feature = if cx.encoder.is_5() { "this group name" } else { "$share without MQTT 5" };
-        cx.account
-            .store
-            .require_upgrade(feature)
-            .map_err(|error| Refused(Reason::InvalidTopicFilter, error))?;
-    }
     let membership = Membership { acknowledges: filter.qos != Qos::AtMostOnce, options: options_of(filter) };
     listen_in_group(cx, group, membership.options)?;
     cx.record.groups.insert(group.key().to_owned(), membership);

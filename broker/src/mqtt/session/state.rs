@@ -160,7 +160,6 @@ impl StoredSession {
             mut exchanges,
             newest_exchange,
             expiry,
-            lineage,
             options,
             groups,
             ..
@@ -176,7 +175,6 @@ impl StoredSession {
         let record = &mut cx.record;
         (record.subs, record.cons, record.pubrel, record.exchanges) = (subs, cons, pubrel, exchanges);
         record.newest_exchange = newest_exchange;
-        record.lineage = if lineage.is_empty() && cx.encoder.is_5() { record.owner.clone() } else { lineage };
         record.groups = groups;
         if cx.encoder.is_5() || cx.connect_options.is_bridge {
             record.options = options;
@@ -273,11 +271,7 @@ impl StoredSession {
 
     /// Returns false if the stored record is no longer the one at `previous`.
     async fn write(&mut self, cx: &mut Context, previous: u64, save: Save) -> Result<bool, StoreError> {
-        // The last release does not know the list of retired consumers, so it is stored only after finalization.
-        // Until then, a crash before their deletion leaves them behind.
-        let unlisted = (!cx.account.store.is_upgraded()).then(|| std::mem::take(&mut cx.record.retired));
         let json = cx.record.encode();
-        cx.record.retired.extend(unlisted.into_iter().flatten());
         let saved = cx.account.store.save_session(&self.seat.hash, &json, previous, save).await?;
         let Some(sequence) = saved else { return Ok(false) };
         (self.sequence, self.is_stale) = (sequence, !cx.record.exchanges.is_empty());

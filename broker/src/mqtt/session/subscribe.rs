@@ -227,7 +227,7 @@ impl<'a> Changes<'a> {
 
     /// Adds a subscription to a consumer that delivers no message up to the sequence `earlier`, or to a new one.
     fn place(&mut self, sid: &str, earlier: u64) -> Result<(), Refused> {
-        let may_share = self.cx.account.store.is_upgraded();
+        let may_share = self.cx.account.store.is_held_by_myelin();
         if let Some(consumer) =
             self.cx.record.cons.share(sid, |own| may_share && own.takes_filter_after(earlier))
         {
@@ -379,7 +379,7 @@ impl<'a> Changes<'a> {
 
     /// Returns whether the session had the filter, which an invalid one cannot be.
     fn remove(&mut self, filter: &str) -> bool {
-        // For an earlier release, `$share` was an ordinary level in MQTT 3.1.1.
+        // A stored MQTT 3.1.1 session may have `$share` as an ordinary level, as nats-server reads it.
         let was_own = topic::filter_to_subject(filter).is_ok_and(|subject| self.remove_filter(&subject));
         let group = group_of(filter).and_then(Result::ok);
         let was_member = group.is_some_and(|group| self.deliveries.groups.remove(self.cx, &group));

@@ -35,7 +35,7 @@ use crate::mqtt::store::{SESSIONS, Store};
 /// The approximate size of a waiting will's task.
 const TASK_BYTES: usize = 2048;
 
-/// Refuses a will that could not be published before the upgrade is finalized. CONNECT has checked the rest.
+/// Refuses a will that the streams of nats-server could not take. CONNECT has checked the rest.
 pub(super) fn check_will(cx: &Context, will: &Will) -> Result<(), Close> {
     let mut subject = Vec::new();
     topic::to_subject(will.topic.as_bytes(), &mut subject).map_or(Ok(()), |()| check_topic(cx, &subject))

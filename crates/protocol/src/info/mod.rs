@@ -188,9 +188,9 @@ pub struct VersionRange {
 }
 
 impl VersionRange {
-    /// The newest version in both ranges.
-    pub fn negotiate(self, other: Self) -> Option<u32> {
-        Some(self.max.min(other.max)).filter(|version| *version >= self.min.max(other.min))
+    /// Whether a version is in both ranges.
+    pub fn overlaps(self, other: Self) -> bool {
+        self.min.max(other.min) <= self.max.min(other.max)
     }
 }
 
@@ -211,12 +211,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_common_version_is_negotiated() {
+    fn ranges_overlap_if_they_have_a_common_version() {
         let own = VersionRange { min: 2, max: 4 };
-        for (min, max, expected) in
-            [(1, 1, None), (1, 3, Some(3)), (4, 9, Some(4)), (5, 9, None), (4, 2, None)]
+        for (min, max, expected) in [(1, 1, false), (1, 3, true), (4, 9, true), (5, 9, false), (4, 2, false)]
         {
-            assert_eq!(own.negotiate(VersionRange { min, max }), expected);
+            assert_eq!(own.overlaps(VersionRange { min, max }), expected);
         }
     }
 

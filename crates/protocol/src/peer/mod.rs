@@ -11,7 +11,7 @@ pub mod server_reply;
 pub use parser::{Message, PeerLimits, PeerOp, Queues, Step, parse};
 
 /// A server's subscription to this prefix and a subject makes the publishers of that subject wait, during a planned leader
-/// change. It spreads in order with the stream's own interest, and means nothing to nats-server or an earlier release.
+/// change. It spreads in order with the stream's own interest, and means nothing to nats-server.
 pub const HOLD_PREFIX: &str = "$NRG.MY.hold.";
 
 /// Largest payload of a peer frame.

@@ -194,12 +194,16 @@ async fn frames_need_a_completed_handshake_and_a_common_version() {
     early.wire.read_to_end().await;
     for (info, negotiated) in [
         (json!({}), false),
+        (json!({"myelin_frames": {"min": 1, "max": 3}}), false),
         (json!({"myelin_frames": {"min": 900, "max": 901}}), false),
         (json!({"myelin_frames": {"min": 1, "max": 901}}), crate::target().is_myelin()),
     ] {
         let mut peer = Peer::connected_with(&server, json!({}), info).await;
         peer.wire.send("FRAME 2\r\nhiPING\r\n").await;
         assert_eq!(peer.wire.read_until_pong().await, negotiated);
+    }
+    if crate::target().is_myelin() {
+        server.await_log("has frame versions 1 to 3, but this server has version 4").await;
     }
     assert!(Client::open(server.client_addr()).await.info().get("myelin_frames").is_none());
 }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use serde_json::json;
 use testkit::{Client, Cluster, Member, eventually};
 
 use super::peer::{Peer, alone};
@@ -117,14 +116,4 @@ async fn a_peer_repeats_its_interest_when_the_exports_widen() {
         })
         .await;
     }
-}
-
-#[tokio::test]
-async fn the_route_of_an_older_release_reconnects_for_new_permissions() {
-    let mut server = alone("", PERMISSIONS).await;
-    let mut peer =
-        Peer::connected_with(&server, json!({}), json!({"myelin_frames": {"min": 1, "max": 2}})).await;
-    peer.lines_of("$G").await;
-    server.reload(&config("")).await.unwrap();
-    peer.wire.expect_closed().await;
 }

@@ -15,7 +15,7 @@ use crate::jetstream::old_stores::unpack;
 use crate::mqtt::client::{self as old, PUBACK, QOS_1, publish};
 use crate::mqtt::{api, await_state, block, short_hash};
 
-const REMEDY: &str = "needs JetStream at cluster version 4; upgrade all servers and finalize the upgrade";
+const REMEDY: &str = "needs MQTT streams that Myelin holds";
 
 fn config(store: &tempfile::TempDir, finalize_after: &str) -> String {
     format!(
@@ -57,7 +57,7 @@ async fn a_session_of_the_last_release_resumes_before_and_after_finalization() {
         let stored = api(&server, "STREAM.MSG.GET.$MQTT_sess", &request).await;
         let record = STANDARD.decode(stored["message"]["data"].as_str().unwrap()).unwrap();
         let record: Value = serde_json::from_slice(&record).unwrap();
-        assert_eq!(record.get("myelin_retired").is_some(), is_finalized, "{record}");
+        assert!(record.get("myelin_retired").is_some(), "{record}");
         let mut publisher = old::Connect::clean("p").to(&server).await;
         publisher.publish(QOS_1, "$share/g/jobs", "new").await;
         publisher.publish(QOS_1, "cmnd/lamp", "new").await;
@@ -71,7 +71,7 @@ async fn what_the_last_release_would_discard_is_refused_until_finalization() {
     let store = unpack("mqtt-sessions.tar.gz");
     let mut server = start(&store).await;
     let mut client = old::Connect::persistent("c").to(&server).await;
-    assert_eq!(client.subscribe_all(&[("a b", 1), ("$share/g/a", 1), ("a//b.c", 1)]).await, [0x80, 0x80, 1]);
+    assert_eq!(client.subscribe_all(&[("a b", 1), ("a//b.c", 1)]).await, [0x80, 1]);
     server.await_log(REMEDY).await;
     client.send(publish(QOS_1, 1, "Hall lamp", "on")).await;
     client.expect_closed().await;
@@ -79,9 +79,6 @@ async fn what_the_last_release_would_discard_is_refused_until_finalization() {
     device.subscribe("d/#", 1).await;
     await_state(&server, "$MQTT_msgs", "consumer_count", 4 + 1 + 2).await;
     device.disconnect().await;
-    let mut member = Connect::new("m").to(&server).await;
-    assert_eq!(member.subscribe_all(&[], &[("$share/g.h/a", 1), ("$share/g/a", 1)]).await, [0x8f, 1]);
-    member.disconnect(0, &[]).await;
     let with_will = Connect::new("w").will(QOS_1, "a/*", &[]);
     assert_eq!(with_will.refusal(&server).await, Some(0x90));
 
