@@ -1,14 +1,14 @@
 //! Selects the dead letters of one page, and plans the steps that follow.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-use api::jetstream::dead_letters::{Action, Group, Page, Summary};
+use api::jetstream::dead_letters::{Action, Filter, Group, Page, Summary};
 use api::jetstream::publish_scope::PublishScope;
 use api::jetstream::request::MsgGet;
 use api::jetstream::stream::StoredMessage;
 use jetstream::dead_letter::{DeadLetter, Refusal, Return, Target};
 use multiraft::GroupId;
+use twox_hash::XxHash3_64;
 
 use crate::machines::api::context::Ctx;
 use crate::peer::letter_batch::{BATCH_BYTES, LetterBatch, Origin, Step};
@@ -165,7 +165,7 @@ impl Scan {
             self.batch.steps.extend(opens.chain([Step::Scan]));
             return self.batch;
         }
-        let mut first_lane = self.first_lane();
+        let mut first_lane = first_lane(&self.batch.holder, &self.batch.filter);
         for (origin, letters) in std::mem::take(&mut self.letters) {
             let stream = Target::Stream { first_lane, needs_consumer: self.batch.replaces_replay };
             let target = self.epoch(&origin).map_or(stream, |epoch| Target::Consumer { epoch });
@@ -178,12 +178,25 @@ impl Scan {
         }
         self.batch
     }
+}
 
-    /// The pages of one run share their lanes, so that a long run does not push out those of an interrupted one.
-    fn first_lane(&self) -> u64 {
-        let (mut filter, mut hasher) = (self.batch.filter.clone(), DefaultHasher::new());
-        filter.start_seq = 0;
-        (&self.batch.holder, serde_json::to_vec(&filter).ok()).hash(&mut hasher);
-        hasher.finish()
+/// The pages of one run share their lanes, so that a long run does not push out those of an interrupted one.
+///
+/// A stream finds a replayed letter by its id. A run that continues in other lanes therefore only takes more of them.
+fn first_lane(holder: &str, filter: &Filter) -> u64 {
+    let run = serde_json::to_vec(&(holder, Filter { start_seq: 0, ..filter.clone() }));
+    XxHash3_64::oneshot(&run.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lanes_depend_on_the_holder_and_the_filter_but_not_on_the_page() {
+        let lane = first_lane("DEAD", &Filter::default());
+        assert_eq!(first_lane("DEAD", &Filter { start_seq: 17, ..Filter::default() }), lane);
+        assert_ne!(first_lane("DEAD", &Filter { end_seq: Some(17), ..Filter::default() }), lane);
+        assert_ne!(first_lane("OTHER", &Filter::default()), lane);
     }
 }
