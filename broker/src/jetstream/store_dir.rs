@@ -119,7 +119,8 @@ fn nats_server_stream(dir: &Path) -> Option<PathBuf> {
 
 /// Creates the directory and makes the names that lead to it durable.
 fn create(path: &Path) -> disk::Result<()> {
-    let absolute = std::path::absolute(path).map_err(|error| disk::Error::new("resolve", path, error))?;
+    let absolute =
+        std::path::absolute(path).map_err(|error| disk::Error::new(disk::Action::Resolve, path, error))?;
     let missing = absolute.ancestors().take_while(|dir| !dir.exists()).count();
     let disk = os_disk();
     disk.create_dir_all(path)?;
@@ -139,7 +140,7 @@ fn create(path: &Path) -> disk::Result<()> {
 fn lock(dir: &Path) -> Result<File, StoreDirError> {
     let path = dir.join(LOCK);
     let opened = File::options().write(true).create(true).truncate(false).mode(FILE_MODE).open(&path);
-    let file = opened.map_err(|error| disk::Error::new("open", &path, error))?;
+    let file = opened.map_err(|error| disk::Error::new(disk::Action::Open, &path, error))?;
     match file.try_lock() {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => return Err(StoreDirError::Locked(dir.to_owned())),

@@ -99,7 +99,9 @@ pub fn write(
     keyring: Option<&Keyring>,
 ) -> Result<(), Error> {
     if content.len() > CONTENT_BYTES_MAX {
-        return Err(disk::Error::new("write", path, std::io::ErrorKind::FileTooLarge.into()).into());
+        return Err(
+            disk::Error::new(disk::Action::Write, path, std::io::ErrorKind::FileTooLarge.into()).into()
+        );
     }
     let bytes = encode(path, kind, content, keyring)?;
     let temporary = temporary(path);

@@ -206,7 +206,7 @@ impl File for PacedFile {
 
 #[cfg(test)]
 mod tests {
-    use store::disk::Error;
+    use store::disk::{Action, Error};
 
     use super::*;
 
@@ -227,7 +227,7 @@ mod tests {
         fn write_out(&self, range: Range<u64>) -> Result<()> {
             let rate = self.bytes_per_second.load(Relaxed);
             if rate == 0 {
-                return Err(Error::new("sync", Path::new("file"), std::io::ErrorKind::Other.into()));
+                return Err(Error::new(Action::Sync, Path::new("file"), std::io::ErrorKind::Other.into()));
             }
             *self.now.lock() += LATENCY
                 + *self.extra_latency.lock()

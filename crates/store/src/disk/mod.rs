@@ -19,12 +19,72 @@ use std::sync::Arc;
 const ENFILE: i32 = 23;
 const EMFILE: i32 = 24;
 
+/// The operation that an [`Error`] is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    /// [`Disk::open`].
+    Open,
+    /// [`Disk::create_dir_all`].
+    CreateDirectory,
+    /// [`Disk::list`].
+    List,
+    /// [`Disk::rename`].
+    Rename,
+    /// [`Disk::remove_file`].
+    Remove,
+    /// [`Disk::remove_dir_all`].
+    RemoveDirectory,
+    /// The first half of [`Disk::sync_dir`], which needs a file descriptor.
+    OpenDirectory,
+    /// The second half of [`Disk::sync_dir`].
+    SyncDirectory,
+    /// [`Disk::free_space`].
+    FreeSpace,
+    /// [`File::read_at`].
+    Read,
+    /// [`File::write_at`].
+    Write,
+    /// [`File::sync`] or [`File::write_out`].
+    Sync,
+    /// [`File::set_len`].
+    SetLength,
+    /// [`File::allocate`].
+    Reserve,
+    /// [`File::len`].
+    Measure,
+    /// Making a path absolute.
+    Resolve,
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Open => "open",
+            Self::CreateDirectory => "create directory",
+            Self::List => "list",
+            Self::Rename => "rename",
+            Self::Remove => "remove",
+            Self::RemoveDirectory => "remove directory",
+            Self::OpenDirectory => "open directory",
+            Self::SyncDirectory => "sync directory",
+            Self::FreeSpace => "get free space of",
+            Self::Read => "read",
+            Self::Write => "write",
+            Self::Sync => "sync",
+            Self::SetLength => "set length of",
+            Self::Reserve => "reserve",
+            Self::Measure => "measure",
+            Self::Resolve => "resolve",
+        })
+    }
+}
+
 /// An I/O error with its operation and path.
 #[derive(Debug, thiserror::Error)]
-#[error("{operation} {}: {source}", path.display())]
+#[error("{action} {}: {source}", path.display())]
 pub struct Error {
-    /// Verb, as in "open" or "sync".
-    pub operation: &'static str,
+    /// The operation that failed.
+    pub action: Action,
     /// The file or directory.
     pub path: PathBuf,
     /// The operating system's error.
@@ -96,9 +156,9 @@ pub trait Disk: fmt::Debug + Send + Sync {
 }
 
 impl Error {
-    /// An error of `operation` on `path`.
-    pub fn new(operation: &'static str, path: &Path, source: io::Error) -> Self {
-        Self { operation, path: path.to_owned(), source }
+    /// An error of `action` on `path`.
+    pub fn new(action: Action, path: &Path, source: io::Error) -> Self {
+        Self { action, path: path.to_owned(), source }
     }
 
     /// Whether the file or directory does not exist.
@@ -113,14 +173,30 @@ impl Error {
 
     /// Whether the operation was to change a file or directory, or to make a change durable.
     pub fn is_write(&self) -> bool {
-        let verbs = ["write", "set length", "reserve", "sync", "create", "rename", "remove"];
-        verbs.iter().any(|verb| self.operation.starts_with(verb))
+        match self.action {
+            Action::CreateDirectory
+            | Action::Rename
+            | Action::Remove
+            | Action::RemoveDirectory
+            | Action::SyncDirectory
+            | Action::Write
+            | Action::Sync
+            | Action::SetLength
+            | Action::Reserve => true,
+            Action::Open
+            | Action::List
+            | Action::OpenDirectory
+            | Action::FreeSpace
+            | Action::Read
+            | Action::Measure
+            | Action::Resolve => false,
+        }
     }
 
     /// Whether the operation may be repeated once space or file descriptors are available. A sync never may:
     /// the kernel can drop the pages that it failed to write.
     pub fn is_transient(&self) -> bool {
-        is_shortage(&self.source) && !self.operation.starts_with("sync")
+        is_shortage(&self.source) && !matches!(self.action, Action::Sync | Action::SyncDirectory)
     }
 
     /// Whether the operation may be repeated once another file has been closed.

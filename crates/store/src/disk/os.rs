@@ -11,7 +11,7 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{Disk, Error, File, Open, Result};
+use super::{Action, Disk, Error, File, Open, Result};
 
 /// Only the owner may read stored messages.
 pub const FILE_MODE: u32 = 0o600;
@@ -57,14 +57,14 @@ impl OsDisk {
     }
 }
 
-/// Adds the operation and path to an I/O error.
+/// Adds the action and path to an I/O error.
 trait At<T> {
-    fn at(self, operation: &'static str, path: &Path) -> Result<T>;
+    fn at(self, action: Action, path: &Path) -> Result<T>;
 }
 
 impl<T> At<T> for io::Result<T> {
-    fn at(self, operation: &'static str, path: &Path) -> Result<T> {
-        self.map_err(|source| Error::new(operation, path, source))
+    fn at(self, action: Action, path: &Path) -> Result<T> {
+        self.map_err(|source| Error::new(action, path, source))
     }
 }
 
@@ -72,19 +72,23 @@ impl Disk for OsDisk {
     fn open(&self, path: &Path, how: Open) -> Result<Arc<dyn File>> {
         let mut options = fs::OpenOptions::new();
         options.read(true).write(how != Open::Read).create_new(how == Open::Create).mode(FILE_MODE);
-        let file = options.open(path).at("open", path)?;
+        let file = options.open(path).at(Action::Open, path)?;
         self.calls.keep_access_time.iter().for_each(|call| call(file.as_fd()));
         Ok(Arc::new(OsFile { file, path: path.to_owned(), calls: self.calls }))
     }
 
     fn create_dir_all(&self, path: &Path) -> Result<()> {
-        fs::DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(path).at("create directory", path)
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(DIRECTORY_MODE)
+            .create(path)
+            .at(Action::CreateDirectory, path)
     }
 
     fn list(&self, path: &Path) -> Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in fs::read_dir(path).at("list", path)? {
-            let name = entry.at("list", path)?.file_name();
+        for entry in fs::read_dir(path).at(Action::List, path)? {
+            let name = entry.at(Action::List, path)?.file_name();
             names.push(name.to_string_lossy().into_owned());
         }
         names.sort_unstable();
@@ -92,29 +96,29 @@ impl Disk for OsDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<()> {
-        fs::rename(from, to).at("rename", from)
+        fs::rename(from, to).at(Action::Rename, from)
     }
 
     fn remove_file(&self, path: &Path) -> Result<()> {
-        fs::remove_file(path).at("remove", path)
+        fs::remove_file(path).at(Action::Remove, path)
     }
 
     fn remove_dir_all(&self, path: &Path) -> Result<()> {
         match fs::remove_dir_all(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            result => result.at("remove directory", path),
+            result => result.at(Action::RemoveDirectory, path),
         }
     }
 
     fn sync_dir(&self, path: &Path) -> Result<()> {
         #[allow(clippy::disallowed_types, reason = "this module implements file access")]
-        let directory = fs::File::open(path).at("open directory", path)?;
-        directory.sync_all().at("sync directory", path)
+        let directory = fs::File::open(path).at(Action::OpenDirectory, path)?;
+        directory.sync_all().at(Action::SyncDirectory, path)
     }
 
     fn free_space(&self, path: &Path) -> Result<Option<u64>> {
         let Some(call) = self.calls.free_space else { return Ok(None) };
-        call(path).map(Some).at("get free space of", path)
+        call(path).map(Some).at(Action::FreeSpace, path)
     }
 }
 
@@ -149,7 +153,7 @@ impl File for OsFile {
                 Ok(0) => break,
                 Ok(count) => filled += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error).at("read", &self.path),
+                Err(error) => return Err(error).at(Action::Read, &self.path),
             }
         }
         Ok(filled)
@@ -169,33 +173,35 @@ impl File for OsFile {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> Result<()> {
-        self.file.write_all_at(bytes, offset).at("write", &self.path)
+        self.file.write_all_at(bytes, offset).at(Action::Write, &self.path)
     }
 
     fn sync(&self) -> Result<()> {
-        self.file.sync_data().at("sync", &self.path)
+        self.file.sync_data().at(Action::Sync, &self.path)
     }
 
     fn write_out(&self, range: Range<u64>) -> Result<()> {
-        self.calls.write_out.map_or(Ok(()), |call| call(self.file.as_fd(), range).at("sync", &self.path))
+        self.calls
+            .write_out
+            .map_or(Ok(()), |call| call(self.file.as_fd(), range).at(Action::Sync, &self.path))
     }
 
     fn set_len(&self, len: u64) -> Result<()> {
-        self.file.set_len(len).at("set length of", &self.path)
+        self.file.set_len(len).at(Action::SetLength, &self.path)
     }
 
     fn allocate(&self, len: u64) -> Result<()> {
         let Some(call) = self.calls.reserve else { return Ok(()) };
         match call(self.file.as_fd(), len) {
             Err(error) if matches!(error.kind(), io::ErrorKind::Unsupported) => {
-                self.fill_holes(len).at("reserve", &self.path)
+                self.fill_holes(len).at(Action::Reserve, &self.path)
             }
-            result => result.at("reserve", &self.path),
+            result => result.at(Action::Reserve, &self.path),
         }
     }
 
     fn len(&self) -> Result<u64> {
-        self.file.metadata().map(|metadata| metadata.len()).at("measure", &self.path)
+        self.file.metadata().map(|metadata| metadata.len()).at(Action::Measure, &self.path)
     }
 }
 
@@ -221,7 +227,7 @@ mod tests {
         assert_eq!(&buffer[..11], b"hello world");
         assert_eq!(reader.read_at(&mut buffer, 8).unwrap(), 3);
         assert_eq!(reader.read_at(&mut buffer, 99).unwrap(), 0);
-        assert_eq!(reader.write_at(b"x", 0).unwrap_err().operation, "write");
+        assert_eq!(reader.write_at(b"x", 0).unwrap_err().action, Action::Write);
         file.set_len(20).unwrap();
         file.allocate(100).unwrap();
         assert_eq!(reader.len().unwrap(), 20);

@@ -35,7 +35,7 @@ use tree::{Node, Tree};
 
 pub use rule::{EIO, ENOSPC, EROFS, Effect, Operation, Rule};
 
-use super::{Disk, Error, File, Open, Result};
+use super::{Action, Disk, Error, File, Open, Result};
 
 /// The effect of a power loss on unsynced data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -484,33 +484,33 @@ fn no_power() -> io::Error {
 impl Disk for FaultDisk {
     fn open(&self, path: &Path, how: Open) -> Result<Arc<dyn File>> {
         let mut state = self.lock();
-        let id = state.open(path, how).map_err(|source| Error::new("open", path, source))?;
+        let id = state.open(path, how).map_err(|source| Error::new(Action::Open, path, source))?;
         let (boot, is_writable) = (state.boot, how != Open::Read);
         Ok(Arc::new(FaultFile { disk: self.clone(), id, boot, is_writable, path: path.to_owned() }))
     }
 
     fn create_dir_all(&self, path: &Path) -> Result<()> {
-        self.lock().create_dir_all(path).map_err(|source| Error::new("create directory", path, source))
+        self.lock().create_dir_all(path).map_err(|source| Error::new(Action::CreateDirectory, path, source))
     }
 
     fn list(&self, path: &Path) -> Result<Vec<String>> {
-        self.lock().list(path).map_err(|source| Error::new("list", path, source))
+        self.lock().list(path).map_err(|source| Error::new(Action::List, path, source))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<()> {
-        self.lock().rename(from, to).map_err(|source| Error::new("rename", from, source))
+        self.lock().rename(from, to).map_err(|source| Error::new(Action::Rename, from, source))
     }
 
     fn remove_file(&self, path: &Path) -> Result<()> {
-        self.lock().remove_file(path).map_err(|source| Error::new("remove", path, source))
+        self.lock().remove_file(path).map_err(|source| Error::new(Action::Remove, path, source))
     }
 
     fn remove_dir_all(&self, path: &Path) -> Result<()> {
-        self.lock().remove_dir_all(path).map_err(|source| Error::new("remove directory", path, source))
+        self.lock().remove_dir_all(path).map_err(|source| Error::new(Action::RemoveDirectory, path, source))
     }
 
     fn sync_dir(&self, path: &Path) -> Result<()> {
-        self.lock().sync_dir(path).map_err(|source| Error::new("sync directory", path, source))
+        self.lock().sync_dir(path).map_err(|source| Error::new(Action::SyncDirectory, path, source))
     }
 
     fn free_space(&self, _: &Path) -> Result<Option<u64>> {
@@ -529,26 +529,26 @@ struct FaultFile {
 }
 
 impl FaultFile {
-    fn error(&self, operation: &'static str) -> impl FnOnce(io::Error) -> Error {
-        move |source| Error::new(operation, &self.path, source)
+    fn error(&self, action: Action) -> impl FnOnce(io::Error) -> Error {
+        move |source| Error::new(action, &self.path, source)
     }
 }
 
 impl File for FaultFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> Result<usize> {
-        self.disk.lock().read_at(self, buffer, offset).map_err(self.error("read"))
+        self.disk.lock().read_at(self, buffer, offset).map_err(self.error(Action::Read))
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> Result<()> {
-        self.disk.lock().write_at(self, bytes, offset).map_err(self.error("write"))
+        self.disk.lock().write_at(self, bytes, offset).map_err(self.error(Action::Write))
     }
 
     fn sync(&self) -> Result<()> {
-        self.disk.lock().sync(self).map_err(self.error("sync"))
+        self.disk.lock().sync(self).map_err(self.error(Action::Sync))
     }
 
     fn set_len(&self, len: u64) -> Result<()> {
-        self.disk.lock().set_len(self, len).map_err(self.error("set length of"))
+        self.disk.lock().set_len(self, len).map_err(self.error(Action::SetLength))
     }
 
     /// There is nothing to reserve in memory.
@@ -558,7 +558,7 @@ impl File for FaultFile {
 
     fn len(&self) -> Result<u64> {
         let mut state = self.disk.lock();
-        state.content(self).map(|content| content.len() as u64).map_err(self.error("measure"))
+        state.content(self).map(|content| content.len() as u64).map_err(self.error(Action::Measure))
     }
 }
 

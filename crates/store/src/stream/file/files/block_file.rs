@@ -81,7 +81,11 @@ impl BlockFile {
     fn run_sync(&self, sync: impl FnOnce() -> disk::Result<()>) -> disk::Result<()> {
         let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((kind, reason)) = &*failure {
-            return Err(disk::Error::new("sync", &self.path, io::Error::new(*kind, reason.clone())));
+            return Err(disk::Error::new(
+                disk::Action::Sync,
+                &self.path,
+                io::Error::new(*kind, reason.clone()),
+            ));
         }
         let result = sync();
         if let Some(error) = result.as_ref().err().filter(|error| !error.is_transient()) {
