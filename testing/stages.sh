@@ -165,14 +165,13 @@ stage_broker() {
     RUST_TEST_THREADS=$broker_threads run_basic_tests blackbox --test blackbox
     return
   fi
-  local excluded='none()' previous=${MYELIN_PREVIOUS:-} last=${MYELIN_LAST:-}
+  local excluded='none()' last=${MYELIN_LAST:-}
   if skipped "benchmark cases" "$(missing go mosquitto)"; then excluded='binary(cases)'; fi
-  # Building an earlier release would take longer than the whole sample.
+  # Building the last release would take longer than the whole sample.
   if [ "$tier" = sample ]; then excluded+=' | test(/upgrade|_releases_|survives_a_rollback/)'; fi
   # Without one, the upgrade tests report themselves as skipped.
-  if [ "$tier" = long ] && [ -z "$previous" ]; then previous=$(testing/tools/previous.sh); fi
-  if [ "$tier" = long ] && [ -z "$last" ]; then last=$(testing/tools/previous.sh --last); fi
-  MYELIN_PREVIOUS=$previous MYELIN_LAST=$last run_tests "($broker_tests) - ($excluded)" --test-threads "$broker_threads"
+  if [ "$tier" = long ] && [ -z "$last" ]; then last=$(testing/tools/previous.sh); fi
+  MYELIN_LAST=$last run_tests "($broker_tests) - ($excluded)" --test-threads "$broker_threads"
 }
 
 # sample_seeds TOTAL COUNT: prints a range of COUNT of the long tier's seeds.
@@ -194,8 +193,8 @@ stage_differential() {
 
 stage_release() {
   local status=0 release
-  release=${MYELIN_PREVIOUS:-$(testing/tools/previous.sh --last)} || return
-  MYELIN_PREVIOUS=$release attempt "$target/debug/differential" --modes fresh,rollback,finalize \
+  release=${MYELIN_LAST:-$(testing/tools/previous.sh)} || return
+  MYELIN_LAST=$release attempt "$target/debug/differential" --modes fresh,rollback,finalize \
     --seeds "${DIFFERENTIAL_SEEDS:-0..300}" --shrink 0
   return $status
 }

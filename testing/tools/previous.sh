@@ -1,16 +1,12 @@
 #!/usr/bin/env bash
-# Builds the broker of an earlier release from this repository's history, once, and prints the path of the program.
-# That is the release before the last, or with --last, the last release.
-# With --kubernetes, builds the last release and its operator, and prints a directory with both images (tag `previous`) and the charts.
+# Builds the broker of the last release from this repository's history, once, and prints the path of the program.
+# With --kubernetes, also builds its operator, and prints a directory with both images (tag `previous`) and the charts.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-release=5fd58f9
+release=068e3bd
 kubernetes=
-case ${1:-} in
-  --last) release=068e3bd ;;
-  --kubernetes) release=068e3bd kubernetes=1 ;;
-esac
+if [ "${1:-}" = --kubernetes ]; then kubernetes=1; fi
 target=${XDG_CACHE_HOME:-$HOME/.cache}/myelin/releases/$release
 mkdir -p "$target"
 
@@ -19,7 +15,7 @@ exec 9>"$target/.lock"
 flock 9
 if [ ! -x "$target/myelin" ] || { [ -n "$kubernetes" ] && [ ! -x "$target/myelin-operator" ]; }; then
   if ! git cat-file -e "$release^{commit}" 2> /dev/null; then
-    echo "commit $release is not in this clone; run git fetch --unshallow, or set MYELIN_PREVIOUS" >&2
+    echo "commit $release is not in this clone; run git fetch --unshallow, or set MYELIN_LAST" >&2
     exit 1
   fi
   echo "building myelin $release" >&2

@@ -42,8 +42,6 @@ pub struct Upload<'a> {
     pub segment_bytes: u64,
     /// How long restore points are kept.
     pub retention: Duration,
-    /// Every server can read a point that has a base.
-    pub allows_bases: bool,
     /// Asked with the number of segments so far. If it returns true, the upload ends with [`Outcome::Paused`].
     pub should_pause: &'a dyn Fn(usize) -> bool,
 }
@@ -365,9 +363,7 @@ impl History {
         let size = Base::size(&manifest, &self.segments, &consumers);
         // A failed upload forgets the base, so only consecutive points share one. Pruning relies on that.
         let earlier = self.base.take();
-        if !upload.allows_bases
-            || (size as u64) < SMALL_LISTS_MIN.max(upload.segment_bytes / SMALL_LISTS_DIVISOR)
-        {
+        if (size as u64) < SMALL_LISTS_MIN.max(upload.segment_bytes / SMALL_LISTS_DIVISOR) {
             self.record(upload.repository, Object::Point(name), &mut manifest).await?;
             self.point_base = None;
             return Ok(());

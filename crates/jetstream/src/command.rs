@@ -310,16 +310,17 @@ impl Command<'_> {
             | Self::ForgetConsumer { .. }
             | Self::DeleteConsumer { .. }
             | Self::ResetConsumer { .. }
-            | Self::Consumer { .. } => None,
-            Self::Import { .. } => Some(Feature::Migration),
-            Self::RemoveUnneeded => Some(Feature::UnneededRemoval),
-            Self::FollowOrigin { .. } => Some(Feature::Histories),
-            Self::StartSources { .. } => Some(Feature::SourceStarts),
-            Self::Replay { .. } => Some(Feature::Replays),
-            Self::Note { .. } => Some(Feature::Notes),
-            Self::DeleteReader { .. } => Some(Feature::ReaderCleanup),
-            Self::QueueConsumer { .. } => Some(Feature::LastAckRemoval),
-            Self::SeekConsumer { .. } | Self::ConfigureConsumer { .. } => Some(Feature::ConsumerSeek),
+            | Self::Consumer { .. }
+            | Self::Import { .. }
+            | Self::FollowOrigin { .. }
+            | Self::StartSources { .. }
+            | Self::Replay { .. }
+            | Self::Note { .. }
+            | Self::DeleteReader { .. }
+            | Self::QueueConsumer { .. }
+            | Self::SeekConsumer { .. }
+            | Self::ConfigureConsumer { .. }
+            | Self::RemoveUnneeded => None,
         }
     }
 

@@ -139,9 +139,6 @@ pub enum Target {
     Stream {
         /// The first of the consecutive lanes in which the stream remembers their ids.
         first_lane: u64,
-        /// A letter stays unless the consumer that it names would receive the job.
-        #[serde(default)]
-        needs_consumer: bool,
     },
 }
 

@@ -21,6 +21,16 @@ pub struct Identity {
     pub domain: Option<Arc<str>>,
     /// The time of creation.
     pub created: Timestamp,
+    /// For a stream with sources from before cluster version 4: the version that its configuration had until then.
+    pub early_config_version: Option<u64>,
+}
+
+impl Identity {
+    /// Whether the sources of this version of the configuration may have run without logging where they began. Such a
+    /// source may have copied messages although it has no position.
+    pub(crate) fn predates_baselines(&self, config_version: u64) -> bool {
+        self.early_config_version.is_some_and(|early| config_version <= early)
+    }
 }
 
 /// The properties of a stream that its consumers and sources read.

@@ -42,7 +42,7 @@ fn open(confirmed: u64) -> FileStore {
     let options = FileOptions { block_bytes: BLOCK_BYTES_MIN, confirmed, ..defaults };
     let (mut store, recovered) = FileStore::open(Arc::new(OsDisk::new()), &path("stream"), options).unwrap();
     assert_eq!(recovered.damage, []);
-    store.allow_indexing();
+    store.plan_indexing();
     store
 }
 

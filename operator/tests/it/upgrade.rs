@@ -104,8 +104,8 @@ async fn the_upgrade_of_an_old_store_is_held_and_then_finalized_on_request() {
     let world = World::with_servers().await;
     world.secret("users", &[("app", "x")]).await;
     for (upgrade, state, version) in [
-        (json!({ "hold": true, "finalizeAfter": "0s" }), "Held", 3),
-        (json!({}), "Pending", 3),
+        (json!({ "hold": true, "finalizeAfter": "0s" }), "Held", 6),
+        (json!({}), "Pending", 6),
         (json!({ "finalizeAfter": "0s" }), "Finalized", 7),
     ] {
         let changes = json!({

@@ -4,7 +4,7 @@
 //! `migrate`. Metadata and error texts are compared only with the last release. Ack waits and `max_age` never expire.
 //!
 //! A step that differs from the last release needs a reason here and, if users can see the difference, a note in
-//! `docs/reference/releases.md`.
+//! `CHANGELOG.md`.
 
 use serde_json::{Value, json};
 

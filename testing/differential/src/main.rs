@@ -54,14 +54,14 @@ async fn main() -> ExitCode {
 async fn run() -> Result<usize> {
     let options = Options::parse(std::env::args().skip(1))?;
     let myelin = &Target::myelin();
-    let (reference, last_release) = (Target::reference(), Target::earlier_release());
+    let (reference, last_release) = (Target::reference(), Target::named_release());
     let tally = RefCell::new(BTreeMap::new());
     // Sequences often wait for the acks of mirrors and sources, so the modes run side by side too.
     let runs = options.modes.iter().copied().enumerate().map(async |(turn, mode)| {
         let other = if mode.uses_nats_server() {
             reference.as_ref().context("MYELIN_REFERENCE is not set")?
         } else if mode.uses_last_release() {
-            last_release.as_ref().context("MYELIN_PREVIOUS is not set")?
+            last_release.as_ref().context("MYELIN_LAST is not set")?
         } else {
             myelin
         };

@@ -18,7 +18,7 @@ usage: differential [OPTION...]
   --patience SECONDS  How long the sides may disagree after a step (default 20)
   --shrink COUNT      Differences to shrink in each mode (default 1)
 
-MYELIN_BROKER names the myelin binary, MYELIN_REFERENCE nats-server, and MYELIN_PREVIOUS the last release.
+MYELIN_BROKER names the myelin binary, MYELIN_REFERENCE nats-server, and MYELIN_LAST the last release.
 Stores are created in TMPDIR.";
 
 pub(crate) struct Options {

@@ -83,6 +83,22 @@ impl Testbed {
         bed
     }
 
+    /// Three servers, of which the first has begun standalone with the R1 stream of this configuration. Such a stream has no
+    /// record of its durables.
+    #[cfg(test)]
+    pub(crate) fn grown_around(name: &str, config: Value) -> Self {
+        let mut bed = Self::new(1);
+        bed.create_stream(name, 1, config);
+        bed.stop(0);
+        for server in 1..3 {
+            bed.cluster.add_server(false);
+            bed.cluster.servers[server].configure = bed.cluster.servers[0].configure.clone();
+        }
+        (0..3).for_each(|server| bed.start(server));
+        bed.run_for(10 * SECOND);
+        bed
+    }
+
     /// A formed cluster that backs up continuously.
     pub(crate) fn with_backups(servers: usize, seed: u64, backups: &crate::cluster::Backups) -> Self {
         let mut cluster = Cluster::new(Random::new(seed), Planted::default());

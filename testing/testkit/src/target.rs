@@ -12,8 +12,6 @@ const TOPOLOGY_VARIABLE: &str = "MYELIN_TEST_TOPOLOGY";
 /// Path of the reference server's binary.
 const REFERENCE_VARIABLE: &str = "MYELIN_REFERENCE";
 /// Path of the last release's binary.
-const PREVIOUS_VARIABLE: &str = "MYELIN_PREVIOUS";
-/// Names the program of the last release, which may have this build's cluster version.
 const LAST_VARIABLE: &str = "MYELIN_LAST";
 
 /// The two servers that a test can run against.
@@ -85,28 +83,19 @@ impl Target {
         Some(Self { kind: Kind::Reference, binary, topology: Topology::Single })
     }
 
-    /// The earlier release of our broker that the environment names.
-    pub fn earlier_release() -> Option<Self> {
-        let path = env::var_os(PREVIOUS_VARIABLE).filter(|path| !path.is_empty())?;
+    /// The last release of our broker, if the environment names its program.
+    pub fn named_release() -> Option<Self> {
+        let path = env::var_os(LAST_VARIABLE).filter(|path| !path.is_empty())?;
         Some(Self { binary: path.into(), ..Self::myelin() })
     }
 
     /// The same, and reports a skip if there is none.
-    pub fn previous_release() -> Option<Self> {
-        let release = Self::earlier_release();
+    pub fn last_release() -> Option<Self> {
+        let release = Self::named_release();
         if release.is_none() {
-            skip(&format!("{PREVIOUS_VARIABLE} is not set; see testing/tools/previous.sh"));
+            skip(&format!("{LAST_VARIABLE} is not set; see testing/tools/previous.sh"));
         }
         release
-    }
-
-    /// The last release of our broker. Reports a skip if the environment names none.
-    pub fn last_release() -> Option<Self> {
-        let path = env::var_os(LAST_VARIABLE).filter(|path| !path.is_empty());
-        if path.is_none() {
-            skip(&format!("{LAST_VARIABLE} is not set; see testing/tools/previous.sh --last"));
-        }
-        Some(Self { binary: path?.into(), ..Self::myelin() })
     }
 
     /// Whether this is our broker.

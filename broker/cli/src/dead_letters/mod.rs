@@ -197,7 +197,6 @@ async fn add_pages(
     loop {
         let (path, body) = (action.path(&options.stream), json!(filter).to_string());
         let page: Page = client.request_with(&path, Some((HEADER, action.as_str())), body.into()).await?;
-        total.republished |= page.republished;
         page.letters.iter().for_each(|letter| list(options, letter));
         (total.count, total.end_seq) =
             (total.count + page.count, page.end_seq.min(page.next_seq.saturating_sub(1)));
@@ -236,16 +235,12 @@ fn list(options: &Options, letter: &Summary) {
 
 fn report(options: &Options, total: &mut Page) {
     total.groups.sort_by_key(|group| Reverse(group.count));
-    let Page { count, end_seq, groups, kept, republished, .. } = &*total;
+    let Page { count, end_seq, groups, kept, .. } = &*total;
     let letters = counted(*count, "dead letter");
     match options.action {
         Action::List if options.is_json => {}
         _ if options.is_json => {
-            let mut result = json!({"count": count, "end_seq": end_seq, "groups": groups, "kept": kept});
-            if *republished {
-                result["republished"] = true.into();
-            }
-            print(&result.to_string());
+            print(&json!({"count": count, "end_seq": end_seq, "groups": groups, "kept": kept}).to_string());
         }
         Action::Count => {
             print(&format!("{letters} up to --end-seq {end_seq}"));
@@ -256,11 +251,6 @@ fn report(options: &Options, total: &mut Page) {
         }
         action => {
             print(&format!("{letters} {action}ed"));
-            if *republished && *count > 0 {
-                print(
-                    "Every consumer of their subjects receives them, because the upgrade is not finalized.",
-                );
-            }
             for Group { stream, consumer, reason, count, first_seq } in kept {
                 print(&printable(&format!(
                     "{count} kept, the first at sequence {first_seq}: {reason} ({stream}/{consumer})"

@@ -92,9 +92,6 @@ pub struct Page {
     /// Why the dead letter at `next_seq` has to wait. The client repeats the request after a pause.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub waiting: String,
-    /// A replay has stored the jobs again for all consumers, because an upgrade is not finalized.
-    #[serde(default, skip_serializing_if = "is_zero")]
-    pub republished: bool,
 }
 
 impl Body for Page {

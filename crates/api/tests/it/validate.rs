@@ -459,14 +459,12 @@ fn a_create_request_can_be_repeated_for_an_option_that_is_stored_in_another_spel
     let old = serde_json::from_value(body("dead", "myelin.dev/ordering_key")["config"].take()).unwrap();
     let stored = BTreeMap::from([("c".to_owned(), admit(&old, &BTreeMap::new()).unwrap())]);
     assert_eq!(stored["c"].dead_letter_subject, "");
-    let send = |body: Value, may_roll_back| {
+    let repeat = |body: Value| {
         let body = body.to_string();
         let mut request: CreateConsumerRequest = decode(body.as_bytes(), Mode::Strict).unwrap();
-        request.config.keep_ignored_spellings(&stored["c"], body.as_bytes(), may_roll_back);
+        request.config.keep_ignored_spellings(&stored["c"], body.as_bytes());
         admit(&request.config, &stored)
     };
-    assert_eq!(send(body("dead", "myelin.dev/ordering_key"), true).unwrap(), stored["c"]);
-    let repeat = |body| send(body, false);
     let updated = repeat(body("dead", "myelin.dev/ordering_key")).unwrap();
     assert_eq!((updated.dead_letter_subject.as_str(), updated.ordering_key.as_str()), ("dead", ""));
     assert_eq!(refused(repeat(body("other", "myelin.dev/ordering_key"))).0, 10_148);

@@ -41,6 +41,9 @@ pub(crate) struct Asset {
     /// `None` if it needs no record, or is older than the feature and has had no durable since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) durables: Option<Arc<Durables>>,
+    /// The `config_version` at the cluster's first finalization, if the stream had sources then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) early_config_version: Option<u64>,
 }
 
 impl Asset {
@@ -209,9 +212,14 @@ impl Command {
     /// The feature that the meta leader needs to propose it. A finalization checks the servers itself.
     pub(crate) fn feature(&self) -> Option<Feature> {
         match self {
-            Self::Create(asset) => asset.durables.as_ref().map(|_| Feature::DurableRecords),
-            Self::RecordDurables(_) => Some(Feature::DurableRecords),
-            Self::Update { .. }
+            Self::Create(_)
+            | Self::RecordDurables(_)
+            | Self::AbandonConsumers { .. }
+            | Self::ForgetConsumers { .. }
+            | Self::PromoteServer { .. }
+            | Self::MarkEvacuated { .. }
+            | Self::RankServers(_)
+            | Self::Update { .. }
             | Self::Delete { .. }
             | Self::Reserve { .. }
             | Self::Assign { .. }
@@ -219,10 +227,6 @@ impl Command {
             | Self::ReadmitServer { .. }
             | Self::ReplaceMetaReplica { .. }
             | Self::Finalize(_) => None,
-            Self::AbandonConsumers { .. } | Self::ForgetConsumers { .. } => Some(Feature::ReaderCleanup),
-            Self::PromoteServer { .. } => Some(Feature::SuperClusters),
-            Self::MarkEvacuated { .. } => Some(Feature::Rebalancing),
-            Self::RankServers(_) => Some(Feature::VoterRanking),
             Self::ClaimBackup(_) => Some(Feature::BackupClaims),
             Self::RemoveServer { is_offline, .. } => is_offline.then_some(Feature::OfflineRemovals),
         }

@@ -91,10 +91,30 @@ impl Catalogue {
         catalogue
     }
 
-    /// The finalized version. Versions up to 3 have no finalization, and are active once all servers support them.
+    /// The finalized version.
     pub(crate) fn cluster_version(&self) -> ClusterVersion {
-        let supported = self.servers.active().map(|server| server.profile.version());
-        self.servers.finalized.unwrap_or_else(|| supported.fold(ClusterVersion::UNFINALIZED_MAX, Ord::min))
+        self.servers.finalized.unwrap_or_default()
+    }
+
+    /// The streams whose sources may never have logged where they began, each with its `config_version`. Sources do that
+    /// from cluster version 4 on, the first with a finalization.
+    pub(crate) fn early_sources(&self) -> Vec<(GroupId, u64)> {
+        let early =
+            self.all().filter(|asset| self.servers.finalized.is_none() && !asset.config.sources.is_empty());
+        early.map(|asset| (asset.group, asset.config_version)).collect()
+    }
+
+    /// Records the [`Self::early_sources`] of the catalogue that this finalized one has replaced. A snapshot from the last
+    /// release has no such record.
+    pub(crate) fn mark_early_sources(&mut self, early: Vec<(GroupId, u64)>) {
+        for (group, version) in early {
+            if let Some(old) = self
+                .group(group)
+                .filter(|old| self.servers.finalized.is_some() && old.early_config_version.is_none())
+            {
+                self.put(Arc::new(Asset { early_config_version: Some(version), ..Asset::clone(old) }));
+            }
+        }
     }
 
     pub(crate) fn get(&self, account: &str, name: &str) -> Option<&Arc<Asset>> {
@@ -235,7 +255,9 @@ impl Catalogue {
                 None
             }
             Command::Finalize(version) => {
+                let early = self.early_sources();
                 self.servers.finalized = self.servers.finalized.max(Some(version));
+                self.mark_early_sources(early);
                 None
             }
             Command::ReplaceMetaReplica { node } => {
@@ -293,8 +315,8 @@ impl Catalogue {
             });
             self.servers.last_node = self.servers.last_node.max(node);
         }
-        if !profile.version().allows(Feature::VoterRanking) {
-            // That server ignores the ranking, and all have to choose the same voters.
+        if profile.version() < ClusterVersion(3) {
+            // Such a server ignored the ranking, and a stored log has to apply as it did then.
             self.servers.ranking = Ranking::default();
         }
         if amnesia.is_forked {

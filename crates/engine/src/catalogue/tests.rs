@@ -22,6 +22,7 @@ fn create(catalogue: &mut Catalogue, account: &str, config: StreamConfig, nodes:
         config: config.into(),
         config_version: 0,
         durables: None,
+        early_config_version: None,
         assignment: Assignment::new(&Vec::from_iter(nodes.iter().copied().map(NodeId))).into(),
     };
     apply(catalogue, &Command::Create(asset.into()))
@@ -209,7 +210,7 @@ fn version_1_is_read_and_unknown_records_are_refused() {
 #[test]
 fn only_finalization_writes_records_that_the_previous_release_refuses() {
     let (mut catalogue, finalize) = (Catalogue::default(), Command::Finalize(ClusterVersion(4)));
-    assert_eq!(catalogue.cluster_version(), ClusterVersion(3));
+    assert_eq!(catalogue.cluster_version(), ClusterVersion(0));
     assert!(catalogue.encode(None).starts_with(br#"{"version":2,"#));
     assert_eq!(finalize.encode(), r#"{"version":4,"finalize":4}"#);
     catalogue.apply(Command::decode(&finalize.encode()).unwrap());

@@ -12,7 +12,7 @@ use api::jetstream::cluster::{ClusterInfo, PeerInfo};
 use api::jetstream::consumer::ConsumerConfig;
 use api::jetstream::stream::{Placement, Retention, StreamConfig};
 use api::monitor::{RebalanceInfo, UpgradeInfo};
-use jetstream::{ClusterVersion, Feature};
+use jetstream::ClusterVersion;
 use multiraft::GroupId;
 use multiraft::{Membership, NodeId, Progress, Status};
 
@@ -267,16 +267,10 @@ impl ClusterView {
         self.servers.keys().copied().filter(|node| *node != self.node && self.is_online(*node))
     }
 
-    /// Whether the server paces its link and reports on its disk. Both ends of a link have to agree on that before they
-    /// share a catalogue, so it does not follow the cluster version.
-    pub(crate) fn has_flow_control(&self, node: NodeId) -> bool {
-        self.servers.get(&node).is_some_and(|server| server.version.allows(Feature::FlowControl))
-    }
-
     /// Whether another online server would lead much better than this one, whose disk is `own`.
     pub(crate) fn has_much_better_disk(&self, node: NodeId, own: DiskState) -> bool {
         let server = self.servers.get(&node).filter(|server| server.is_online && node != self.node);
-        self.has_flow_control(node) && server.is_some_and(|server| own.is_much_worse_than(server.disk))
+        server.is_some_and(|server| own.is_much_worse_than(server.disk))
     }
 
     pub(crate) fn server_name(&self, node: NodeId) -> &str {

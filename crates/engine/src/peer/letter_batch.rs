@@ -38,9 +38,6 @@ pub(crate) struct LetterBatch {
     /// Its group, which tells it from a later stream of that name.
     pub(crate) group: GroupId,
     pub(crate) action: Action,
-    /// The request is for a replay, which republishes until consumers can hold jobs.
-    #[serde(default)]
-    pub(crate) replaces_replay: bool,
     pub(crate) filter: Filter,
     /// The remaining work. A step is removed once it has succeeded, so a new leader repeats it.
     pub(crate) steps: VecDeque<Step>,
@@ -62,7 +59,6 @@ impl LetterBatch {
 
     /// The answer. The next page begins at the first letter that waits, and reports the kept ones after it.
     pub(crate) fn into_page(mut self) -> Page {
-        self.page.republished = self.replaces_replay;
         self.refused.sort_unstable_by_key(|(sequence, ..)| *sequence);
         for (first_seq, Origin { stream, consumer }, refusal) in self.refused {
             match refusal {

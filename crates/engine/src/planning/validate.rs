@@ -42,7 +42,6 @@ pub(crate) fn create(
     name: &str,
     request: &StreamRequest,
 ) -> Result<StreamConfig, ApiError> {
-    entry.limits.load().cluster_version.get().check_stream(&request.config)?;
     with_view(catalogue, entry, |server, view| stream::create_request(name, request, server, view))
 }
 
@@ -54,7 +53,6 @@ pub(crate) fn update(
     request: &StreamRequest,
     consumers: &[Arc<ConsumerConfig>],
 ) -> Result<StreamConfig, ApiError> {
-    entry.limits.load().cluster_version.get().check_stream(&request.config)?;
     with_view(catalogue, entry, |server, view| {
         stream::update_request(name, request, server, view, consumers.iter().map(|config| &**config))
     })

@@ -63,24 +63,18 @@ impl Transport {
         Header { cluster: view.id, from: view.node, position }
     }
 
-    /// Sends a Raft batch. `lane` is for a server without flow control.
-    pub(crate) fn send_raft(&self, outgoing: &mut Outgoing, to: NodeId, lane: Lane<'_>, batch: &Bytes) {
+    /// Sends a Raft batch.
+    pub(crate) fn send_raft(&self, outgoing: &mut Outgoing, to: NodeId, batch: &Bytes) {
         let view = self.cluster.load();
-        let contact = view.servers.get(&to).and_then(|server| server.contact.as_ref());
-        let Some(contact) = contact.filter(|_| !view.is_stalled) else { return };
-        let header = self.header(&view).encode(0);
-        if let Some(link) = self.link(&view, to) {
-            self.send_batch(outgoing, &link, &header, batch);
-        } else {
-            outgoing.send_frame(&contact.server_id, lane, &[&header, batch]);
+        if let Some(link) = self.link(&view, to).filter(|_| !view.is_stalled) {
+            self.send_batch(outgoing, &link, &self.header(&view).encode(0), batch);
         }
     }
 
-    /// The link to a server, if frames may be exchanged with it and it supports flow control.
+    /// The link to a server, if frames may be exchanged with it .
     pub(crate) fn link(&self, view: &ClusterView, node: NodeId) -> Option<Arc<Link>> {
         let contact = view.servers.get(&node)?.contact.as_ref()?;
-        view.has_flow_control(node)
-            .then(|| self.links.open(node, &contact.server_id, || self.host.now().monotonic))
+        Some(self.links.open(node, &contact.server_id, || self.host.now().monotonic))
     }
 
     /// Runs `work` on the sending half of a link, and wakes the senders for which it has made room.

@@ -185,6 +185,7 @@ impl Storage {
             group: asset.group.0,
             domain: self.domain.clone(),
             created: Timestamp(asset.created),
+            early_config_version: asset.early_config_version,
         }
     }
 

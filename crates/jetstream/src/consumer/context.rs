@@ -20,9 +20,6 @@ pub struct Context<'a> {
     pub proposed: &'a [Message],
     /// The stream's identity and configuration.
     pub facts: &'a StreamFacts,
-    /// Whether another consumer needs a message. It is set only where any logged ack would remove the message: on a
-    /// work queue before cluster version 4.
-    pub needed_by_others: Option<&'a dyn Fn(u64) -> bool>,
 }
 
 impl Context<'_> {

@@ -31,7 +31,7 @@ pub use leader::handover::{
     Clients, HANDOVER_BYTES_MAX, Handover, HandoverError, HandoverWriter, cancel_handover,
 };
 pub use leader::wire::{CONSUMER_DELETED, LEADERSHIP_CHANGE};
-pub(crate) use replay::{Admission, Author, check_filter};
+pub(crate) use replay::{Admission, Author};
 pub use state::apply::Applied;
 pub use state::backup::DocumentError;
 pub use state::checkpoint::StateError;
@@ -158,11 +158,6 @@ impl Consumer {
             state.delivered.stream
         };
         state.first_held().filter(|first| *first <= done).unwrap_or_else(|| done.saturating_add(1))
-    }
-
-    /// Whether it needs a matching message once the leader's changes have committed.
-    pub(crate) fn will_need(&self, sequence: u64) -> bool {
-        self.view().0.needs(sequence, self.committed.definition().is_unacknowledged())
     }
 
     /// The reply subjects of the pull requests that wait for a message or for its commit. They may repeat.

@@ -62,7 +62,7 @@ impl Author {
 }
 
 /// Refuses a job that the consumer would not deliver.
-pub(crate) fn check_filter(consumer: &Committed, job: &Message) -> Result<(), Refusal> {
+fn check_filter(consumer: &Committed, job: &Message) -> Result<(), Refusal> {
     if consumer.definition().settings.filter.matches(&job.subject) {
         return Ok(());
     }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::ApiError;
 use api::jetstream::consumer::{ConsumerConfig, DeliverPolicy};
 use store::Timestamp;
 use store::stream::{Error as StoreError, StreamStore};
@@ -13,9 +12,8 @@ use super::state::backup::{self, DocumentError};
 use super::state::checkpoint::{self, StateError};
 use super::state::committed::Committed;
 use super::state::definition::Definition;
-use super::state::progress::{InitialValues, PARKED_LISTED_MAX, Position, State};
+use super::state::progress::{InitialValues, Position, State};
 use crate::snapshot::document::{ConsumerDocument, ConsumerState};
-use crate::{ClusterVersion, Feature};
 
 impl Consumer {
     /// Whether the committed state changed since the last call, so that a checkpoint must write it.
@@ -96,22 +94,6 @@ impl Consumer {
         exhausted: &BTreeMap<u64, u32>,
     ) -> Result<(), StoreError> {
         self.committed.rewrite(|_, state| backup::import_unfinished(state, store, pending, exhausted))
-    }
-
-    /// Drops a restored signing key that this version cannot store. Replayed jobs and a large backlog are refused instead.
-    pub(crate) fn fit_to(&mut self, version: ClusterVersion) -> Result<(), ApiError> {
-        if self.committed.state().has_replayed_jobs() {
-            version.require(Feature::Replays, "a consumer with replayed dead letters")?;
-        }
-        if self.committed.state().parked.len() > PARKED_LISTED_MAX {
-            version.require(Feature::LargeBacklogs, "a consumer with this many held-back messages")?;
-        }
-        if !version.allows(Feature::Replays) {
-            self.committed.rewrite(|_, state| {
-                state.dead_letters.iter_mut().for_each(|log| log.replays = Default::default())
-            });
-        }
-        Ok(())
     }
 
     pub(crate) fn restore_parked(&mut self) {

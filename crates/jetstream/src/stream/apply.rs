@@ -265,7 +265,7 @@ impl Stream {
             self.leader.as_mut().map_or(0, |leader| leader.before_command(&self.state, command));
         let outcome = self.state.apply(&mut Env { outside, effects }, command)?;
         if let Outcome::Deleted { erased: Some(sequence) } = outcome {
-            self.transfer.count_erasure(sequence, outside.cluster_version());
+            self.transfer.count_erasure(sequence);
             effects.push(Effect::Erased);
         }
         if let Some(leader) = &mut self.leader {

@@ -4,7 +4,6 @@ use store::stream::{CheckpointDone, CheckpointJob, Error as StoreError, Items, O
 
 use super::Stream;
 use super::item::Item;
-use crate::version::ClusterVersion;
 
 /// Names the durable state that covers a stream's log. The WAL stores it as a number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,12 +51,6 @@ impl Stream {
 
     /// Starts a checkpoint. The job may run on any thread, and its result goes to [`Self::checkpoint_done`].
     pub fn checkpoint(&mut self) -> Result<CheckpointJob, StoreError> {
-        self.checkpoint_for(ClusterVersion::LATEST)
-    }
-
-    /// The same, with a debug assertion that every item exists at this version. That cannot be the active version, of which
-    /// a follower may learn after it has applied its commands.
-    pub fn checkpoint_for(&mut self, supported: ClusterVersion) -> Result<CheckpointJob, StoreError> {
         if let Some(failure) = self.failure() {
             return Err(StoreError::Failed { reason: failure.reason.to_string() });
         }
@@ -68,7 +61,7 @@ impl Stream {
             });
         }
         let loss = self.health.last_loss.take_change(self.state.applied, &*self.state.store);
-        self.state.checkpoint(self.transfer.take_change().into_iter().chain(loss).collect(), supported)
+        self.state.checkpoint(self.transfer.take_change().into_iter().chain(loss).collect())
     }
 
     /// Takes the result of a checkpoint's job.

@@ -80,11 +80,9 @@ impl LastLoss {
 
     /// Returns true once for each loss that the next checkpoint has to save, and again when it may name the subjects.
     pub(super) fn becomes_due(&mut self, outside: &dyn Outside, store: &dyn StreamStore) -> bool {
-        let version = outside.cluster_version();
         let had_subjects = self.subjects(store).is_some();
-        self.has_subjects |= version.allows(Feature::LostSubjects);
-        let is_due = (self.stage == Stage::Found && version.allows(Feature::LossRecords))
-            || (!had_subjects && self.subjects(store).is_some());
+        self.has_subjects |= outside.cluster_version().allows(Feature::LostSubjects);
+        let is_due = self.stage == Stage::Found || (!had_subjects && self.subjects(store).is_some());
         if is_due {
             self.stage = Stage::Due;
         }

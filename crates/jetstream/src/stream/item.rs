@@ -6,8 +6,6 @@
 use bytes::Bytes;
 use store::stream::Items;
 
-use crate::version::Feature;
-
 /// Followed by the last sequence of a run of message ids.
 pub(super) const IDS_PREFIX: &str = "ids/";
 /// Followed by the name of a consumer.
@@ -67,27 +65,6 @@ impl Item {
             Self::Sources => "sources".into(),
             Self::Transfer => "transfer".into(),
             Self::UnindexedTtls => "ttls".into(),
-        }
-    }
-
-    /// The feature without which it must not be written.
-    pub(super) fn feature(&self) -> Option<Feature> {
-        match self {
-            Self::Baselines => Some(Feature::SourceStarts),
-            Self::Lineages => Some(Feature::Histories),
-            Self::Loss => Some(Feature::LossRecords),
-            Self::Notes => Some(Feature::Notes),
-            Self::SchedulePage(_) => Some(Feature::SchedulePages),
-            Self::Config
-            | Self::Consumer(_)
-            | Self::Ids(_)
-            | Self::IdsInMessages
-            | Self::Latest
-            | Self::Metadata
-            | Self::Schedules
-            | Self::Sources
-            | Self::Transfer
-            | Self::UnindexedTtls => None,
         }
     }
 

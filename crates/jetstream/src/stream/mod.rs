@@ -254,12 +254,7 @@ impl Stream {
         if self.health.last_loss.becomes_due(outside, &*self.state.store) {
             self.record_losses();
         }
-        if outside.cluster_version().allows(crate::Feature::SubjectRuns) {
-            self.state.store.allow_indexing();
-        }
-        if outside.cluster_version().allows(crate::Feature::SchedulePages) {
-            self.state.schedules.allow_pages();
-        }
+        self.state.store.plan_indexing();
         if self.state.checkpoints.watch_garbage(&*self.state.store, self.state.facts.now(outside)) {
             effects.push(Effect::Checkpoint);
         }

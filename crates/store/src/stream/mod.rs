@@ -580,8 +580,8 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// Makes the next checkpoint rewrite that block, even if most of it is live, or delete a part of that index.
     fn request_compaction(&mut self, _is_urgent: bool) {}
 
-    /// Lets checkpoints write a subject index and compact block indexes, which earlier releases do not have. Cheap to repeat.
-    fn allow_indexing(&mut self) {}
+    /// Decides which parts of the subject index the next checkpoints write. They write none before the first call. Cheap to repeat.
+    fn plan_indexing(&mut self) {}
 
     /// Whether that index needs more checkpoints. Cheap to call.
     fn is_indexing(&self) -> bool {

@@ -78,7 +78,7 @@ fn measure(messages: u64, has_runs: bool) -> Vec<(&'static str, u64)> {
         store.append(Append { sequence, timestamp, subject, headers: b"", payload: b"", expiry }).unwrap();
     }
     if has_runs {
-        store.allow_indexing();
+        store.plan_indexing();
     }
     while store.wants_checkpoint() {
         checkpoint(&mut store);

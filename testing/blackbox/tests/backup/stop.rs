@@ -54,7 +54,7 @@ async fn a_bucket_that_never_answers_does_not_prevent_a_stop() {
 #[tokio::test]
 #[ignore = "long"]
 async fn long_backups_complete_at_every_step_of_an_upgrade_and_a_rollback() {
-    let Some(previous) = Target::previous_release() else { return };
+    let Some(previous) = Target::last_release() else { return };
     let Some(s3) = S3::start().await else { return };
     let mut cluster =
         JetStreamCluster::start_with(&previous, 3, |_| config(&s3.endpoint(), "interval: \"1h\"")).await;

@@ -156,7 +156,7 @@ async fn a_worker_gets_the_jobs_of_a_block_that_is_put_back() {
 #[tokio::test]
 #[ignore = "long"]
 async fn long_the_record_of_a_missing_block_survives_a_rollback() {
-    let Some(previous) = Target::previous_release() else { return };
+    let Some(previous) = Target::last_release() else { return };
     let mut server = Builder::new(&previous).config(CONFIG).start().await;
     let mut js = JetStream::connect(&server).await;
     js.stream(json!({"name": "S"})).await;

@@ -118,7 +118,7 @@ fn has_run(store: &Path) -> bool {
 #[tokio::test]
 #[ignore = "long"]
 async fn long_a_large_store_gives_the_same_answers_throughout_an_upgrade() {
-    let Some(previous) = Target::previous_release() else { return };
+    let Some(previous) = Target::last_release() else { return };
     let (current, store) = (Target::myelin(), tempfile::tempdir().unwrap());
     let config = format!("jetstream {{ store_dir: {:?} }}\n{ACCOUNTS}", store.path());
     let mut server = Builder::new(&previous).config(config).start().await;

@@ -594,19 +594,13 @@ async fn a_request_that_could_delete_more_than_was_meant_is_refused() {
 }
 
 #[tokio::test]
-async fn letters_of_the_first_release_are_republished_until_the_upgrade_is_finalized() {
+async fn unsigned_letters_return_also_after_their_consumer_has_begun_to_sign() {
     if !target().is_myelin() {
         return;
     }
-    let (store, server) = old_stores::start_on("wal2-plain.tar.gz", "").await;
+    let (_store, server) = old_stores::start_on("wal2-plain.tar.gz", "").await;
     let mut js = JetStream::connect(&server).await;
-    expect(
-        &server,
-        "replay DEAD --start-seq 2",
-        0,
-        "1 dead letter replayed\nEvery consumer of their subjects",
-    )
-    .await;
+    expect(&server, "replay DEAD --start-seq 2", 0, "1 dead letter replayed").await;
     let letter = js.ok("STREAM.MSG.GET.DEAD", json!({"seq": 1})).await["message"].take();
     let subject = js.ok("STREAM.MSG.GET.ORDERS", json!({"seq": 2})).await["message"]["subject"].take();
     let origin = [
@@ -619,14 +613,6 @@ async fn letters_of_the_first_release_are_republished_until_the_upgrade_is_final
     js.publish_with(letter["subject"].as_str().unwrap(), &origin, "").await;
     expect(&server, "replay DEAD --consumer gone", 1, "the consumer that gave it up no longer exists").await;
     expect(&server, "discard DEAD --consumer gone --force", 0, "1 dead letter discarded").await;
-    let mut finalize = Command::new(testkit::broker());
-    let output = finalize
-        .args(["request", "$JS.API.META.UPGRADE.FINALIZE", "--store-dir"])
-        .arg(store.path())
-        .output()
-        .await
-        .unwrap();
-    assert!(output.status.success(), "{output:?}");
     // The consumer gets its key with this dead letter.
     let copy = js.fetch_wait("ORDERS", "worker", 1).await.remove(0);
     js.ack_with(&copy, "+TERM").await;

@@ -72,7 +72,7 @@ async fn every_stage_of_qos_2_survives_the_loss_of_the_server() {
 #[tokio::test]
 #[ignore = "long"]
 async fn long_every_stage_of_qos_2_moves_between_releases_during_an_upgrade() {
-    let Some(previous) = Target::previous_release() else { return };
+    let Some(previous) = Target::last_release() else { return };
     // From a new server to old ones, and then from an old server to new ones.
     for upgraded in [0..1, 1..3] {
         let mut cluster = start(&previous).await;

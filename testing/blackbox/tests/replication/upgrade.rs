@@ -1,6 +1,6 @@
 //! A cluster of the last release is upgraded, rolled back, upgraded again and finalized, under load.
 //!
-//! `MYELIN_LAST` names its program and `MYELIN_PREVIOUS` that of the release before it, which `testing/tools/previous.sh` builds.
+//! `MYELIN_LAST` names its program , which `testing/tools/previous.sh` builds.
 //!
 //! Nothing may be lost, and no key-value bucket may refuse writes for more than 5 seconds.
 
@@ -23,20 +23,6 @@ const BUCKETS: [&str; 2] = ["file", "memory"];
 const OUTAGE_MAX: Duration = Duration::from_secs(5);
 /// A write is tried on the next server after this time.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
-
-#[tokio::test]
-#[ignore = "long"]
-async fn long_file_streams_stay_whole_and_available() {
-    let Some(previous) = Target::previous_release() else { return };
-    upgrade_in_turn(JetStreamCluster::start(&previous, 3).await, &previous, "file").await;
-}
-
-#[tokio::test]
-#[ignore = "long"]
-async fn long_memory_streams_stay_whole_and_available() {
-    let Some(previous) = Target::previous_release() else { return };
-    upgrade_in_turn(JetStreamCluster::start(&previous, 3).await, &previous, "memory").await;
-}
 
 #[tokio::test]
 #[ignore = "long"]
@@ -91,7 +77,7 @@ async fn long_the_last_release_is_refused_by_a_finalized_store_and_cluster() {
 #[tokio::test]
 #[ignore = "long"]
 async fn long_an_old_server_continues_a_source_from_the_snapshot_of_a_new_one() {
-    let Some(previous) = Target::previous_release() else { return };
+    let Some(previous) = Target::last_release() else { return };
     let mut cluster = JetStreamCluster::start(&previous, 3).await;
     cluster.upgrade(0..2, &Target::myelin()).await;
     let origin = json!({"name": "ORIGIN", "num_replicas": 3});

@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::channel;
 
 use api::jetstream::stream::StreamConfig;
-use jetstream::Feature;
 
 use super::state::{Round, Run};
 use crate::cluster::{Contents, Image, LEAF, Server};
@@ -258,9 +257,7 @@ impl Run {
                     .get(&operation)
                     .map(|answer| answer["error"]["description"].as_str());
                 // Without a record of its durables, an emptied interest stream may have lost some. A single server keeps none.
-                let is_guarded = !self.version.allows(Feature::DurableRecords)
-                    || self.counts.contains_key("growth from one server")
-                    || self.size() == 1;
+                let is_guarded = self.counts.contains_key("growth from one server") || self.size() == 1;
                 let is_legal = |text: &str| {
                     text.starts_with("maximum ") || is_guarded && text.contains("has lost its consumers")
                 };
@@ -310,8 +307,7 @@ impl Run {
             if may_lose_changes {
                 stream.existence = Existence::Unknown;
             }
-            stream.keeps_durables =
-                self.version.allows(Feature::DurableRecords) && !self.is_catalogue_damaged;
+            stream.keeps_durables = !self.is_catalogue_damaged;
             let replicas = survey.get(name);
             stream.audit_config(replicas.map(|replicas| &*replicas.config))?;
             match replicas.map(Replicas::contents) {

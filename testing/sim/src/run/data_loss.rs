@@ -157,11 +157,7 @@ impl Run {
             Err(_) if is_shared => self.cluster.servers[0].disk = backup,
             result => result?,
         }
-        self.recover_and_audit()?;
-        // The finalization may be among the catalogue's lost changes.
-        let version = self.cluster.servers[0].engine().map(|engine| engine.cluster().upgrade.cluster_version);
-        self.clients.avoids_source_edits = version < Some(self.version.0);
-        Ok(())
+        self.recover_and_audit()
     }
 
     /// In half of the cases, the power fails at one of the first writes of the stopped server's next start.

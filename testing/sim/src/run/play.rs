@@ -27,7 +27,7 @@ impl Run {
                 Setting::Backups => run.enable_backups(plant),
                 Setting::AccountLimits => (run.limits.streams_max, run.limits.consumers_max) = (3, 3),
                 Setting::Rebalancing => run.enable_rebalancing(),
-                Setting::OldVersion => run.version.0 -= 1 + u8::from(script.seed % 2 == 1),
+                Setting::OldVersion => run.version = run.version.minimum(),
                 Setting::ManyShards => run.cluster.world.lock().shards_max = 16,
                 Setting::LazySyncs
                 | Setting::Growth

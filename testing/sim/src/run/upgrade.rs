@@ -1,4 +1,4 @@
-//! An upgrade from an earlier cluster version, one server at a time, with rollbacks until it is finalized.
+//! An upgrade from the minimum cluster version, one server at a time, with rollbacks until it is finalized.
 //!
 //! Every server runs this build. One that is not upgraded offers only that version.
 

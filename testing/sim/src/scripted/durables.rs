@@ -1,12 +1,12 @@
 //! Durable consumers return with a stream that restarts empty.
 
 use api::jetstream::stream::Storage;
-use jetstream::{ClusterVersion, Feature};
+use jetstream::ClusterVersion;
 use serde_json::{Value, json};
 
 use super::testbed::Testbed;
 use crate::cluster::server_name;
-use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
+use crate::message::ACCOUNT;
 use crate::time::SECOND;
 
 /// Creates the R1 stream `S` on the last server.
@@ -143,17 +143,20 @@ fn an_emptied_stream_that_never_had_a_durable_takes_messages() {
 }
 
 #[test]
-fn an_emptied_interest_stream_refuses_messages_before_finalization_and_gets_its_durables_afterwards() {
-    let mut bed = Testbed::upgraded_without(Feature::DurableRecords);
-    create_stream(&mut bed, "interest", "file");
-    put_consumer(&mut bed, "c", json!({}));
-    restart(&mut bed, true);
+fn an_emptied_interest_stream_without_a_record_refuses_messages_until_it_has_a_durable_and_then_keeps_that() {
+    let mut bed = Testbed::grown_around("S", json!({"retention": "interest"}));
+    let empty = |bed: &mut Testbed| {
+        bed.run_for(2 * SECOND);
+        bed.wipe(0);
+        bed.start(0);
+        bed.rescue_stream("S");
+        bed.run_for(10 * SECOND);
+    };
+    empty(&mut bed);
     assert_eq!(publish(&mut bed)["error"]["err_code"], 10077);
     put_consumer(&mut bed, "c", json!({}));
     assert_eq!(publish(&mut bed)["seq"], 1);
-
-    assert_eq!(bed.api(0, SYSTEM_ACCOUNT, "META.UPGRADE.FINALIZE", "")["error"], Value::Null);
-    restart(&mut bed, true);
+    empty(&mut bed);
     assert_eq!(names(&mut bed), json!(["c"]));
 }
 

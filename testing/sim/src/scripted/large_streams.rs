@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use api::jetstream::health::{Kind, StreamHealth};
 use jetstream::request::{HealthDetail, Request, Response};
-use jetstream::{ClusterVersion, Feature};
 use serde_json::{Value, json};
+use store::disk::fault::{EIO, Effect, Operation, Rule};
 use store::disk::{Disk, Open};
 use store::stream::Pass;
 
@@ -36,12 +36,14 @@ fn publish_round(bed: &mut Testbed) {
 }
 
 /// An R3 interest stream with a backlog, and with a durable at its middle for each of a few devices.
-fn filled(version: ClusterVersion) -> Testbed {
-    let mut bed = Testbed::with(3, 1, move |config, settings| {
-        (config.supported_version, config.block_bytes, config.checkpoint_bytes) =
-            (version, 32 << 10, 128 << 10);
+fn filled(has_runs: bool) -> Testbed {
+    let mut bed = Testbed::with(3, 1, |config, settings| {
+        (config.block_bytes, config.checkpoint_bytes) = (32 << 10, 128 << 10);
         settings.working_memory = 2048 * KIB as u64;
     });
+    for server in bed.cluster.servers.iter().filter(|_| !has_runs) {
+        server.disk.inject(Rule::new(Operation::Create, Effect::Fail(EIO)).at(".run"));
+    }
     bed.create_stream("S", 3, json!({"retention": "interest"}));
     bed.move_leader("S", 0);
     put_consumer(&mut bed, "all", json!({}));
@@ -84,8 +86,8 @@ fn purge_half(bed: &mut Testbed) {
 }
 
 #[test]
-fn a_finalized_cluster_reads_a_fraction_for_the_same_answers() {
-    let mut beds = [ClusterVersion(Feature::SubjectRuns.since().0 - 1), ClusterVersion::LATEST].map(filled);
+fn a_stream_with_a_subject_index_reads_a_fraction_for_the_same_answers() {
+    let mut beds = [false, true].map(filled);
     let has_runs = |bed: &Testbed| {
         bed.cluster.servers[1]
             .disk
@@ -96,10 +98,7 @@ fn a_finalized_cluster_reads_a_fraction_for_the_same_answers() {
     assert_eq!(beds.each_ref().map(has_runs), [false, true]);
     for (number, operation) in [change_leader, delete_new_consumer, purge_half].into_iter().enumerate() {
         let [before, after] = beds.each_mut().map(|bed| bytes_read(bed, operation));
-        assert!(
-            3 * after < before,
-            "operation {number} reads {after} bytes, and {before} before the finalization"
-        );
+        assert!(3 * after < before, "operation {number} reads {after} bytes, and {before} without the index");
     }
     for bed in &mut beds {
         bed.api(0, ACCOUNT, "CONSUMER.DELETE.S.all", "");
@@ -160,7 +159,7 @@ fn the_comparison_of_replicas_continues_after_a_restart_and_then_covers_the_rest
 /// Without runs, each count reads half of the block indexes. The testbed fails a turn that reads many of them.
 #[test]
 fn counts_on_a_slow_disk_stay_exact_and_delay_no_other_stream() {
-    let mut bed = filled(ClusterVersion(Feature::SubjectRuns.since().0 - 1));
+    let mut bed = filled(false);
     bed.create_stream("OTHER", 3, json!({}));
     bed.move_leader("OTHER", 1);
     bed.move_leader("S", 1);
@@ -196,7 +195,7 @@ fn health(bed: &mut Testbed, server: usize) -> StreamHealth {
 
 #[test]
 fn monitoring_leaves_out_the_consumers_of_a_long_count_which_continues() {
-    let mut bed = filled(ClusterVersion(Feature::SubjectRuns.since().0 - 1));
+    let mut bed = filled(false);
     bed.move_leader("S", 1);
     bed.world().hardware[1].read_latency = 100 * MILLISECOND;
     let is_unchecked = |health: &StreamHealth| health.problems.iter().any(|own| own.kind == Kind::Unchecked);
@@ -210,7 +209,7 @@ fn monitoring_leaves_out_the_consumers_of_a_long_count_which_continues() {
 
 #[test]
 fn only_a_limited_number_of_requests_wait_for_a_count() {
-    let mut bed = filled(ClusterVersion(Feature::SubjectRuns.since().0 - 1));
+    let mut bed = filled(false);
     bed.move_leader("S", 1);
     bed.world().hardware[1].read_latency = SECOND;
     let mut tickets = Vec::new();

@@ -90,7 +90,6 @@ fn cut_off(bed: &mut Testbed, server: usize) {
 }
 
 mod unchanged_updates {
-    use jetstream::{ClusterVersion, Feature};
 
     use super::*;
 
@@ -119,17 +118,6 @@ mod unchanged_updates {
                 assert!(logged_bytes(&bed, servers) > before);
             }
         }
-    }
-
-    #[test]
-    fn an_unchanged_update_is_logged_until_the_upgrade_is_finalized() {
-        let before = ClusterVersion(Feature::UnchangedUpdates.since().0 - 1);
-        let mut bed = Testbed::with(3, 1, move |config, _| config.supported_version = before);
-        let config = bed.create_stream("S", 3, json!({}));
-        bed.run_for(5 * SECOND);
-        let logged = logged_bytes(&bed, 3);
-        update(&mut bed, 0, &config);
-        assert!(logged_bytes(&bed, 3) > logged);
     }
 
     #[test]

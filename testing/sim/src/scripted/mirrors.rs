@@ -7,7 +7,6 @@ mod removed;
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use jetstream::{ClusterVersion, Feature};
 use serde_json::json;
 
 use super::testbed::Testbed;
@@ -85,13 +84,11 @@ fn the_source_of_an_emptied_work_queue_takes_jobs_only_from_one_that_had_no_work
 
 /// With a consumer of this filter, `left` jobs stay in the queue.
 fn resume_emptied_work_queue(filter: &str, left: u64) {
-    let before = ClusterVersion(Feature::DurableRecords.since().0 - 1);
-    let mut bed = Testbed::with(3, 1, move |config, _| config.supported_version = before);
-    bed.create_stream("W", 1, json!({"retention": "workqueue", "placement": {"tags": [server_name(2)]}}));
+    let mut bed = Testbed::grown_around("W", json!({"retention": "workqueue"}));
     bed.create_stream("S", 3, json!({"sources": [{"name": "W"}]}));
     bed.run_for(2 * SECOND);
-    bed.wipe(2);
-    bed.start(2);
+    bed.wipe(0);
+    bed.start(0);
     bed.rescue_stream("W");
     bed.run_for(10 * SECOND);
     let ticket = bed.publish(0, "W", 3);

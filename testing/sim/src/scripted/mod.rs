@@ -14,6 +14,7 @@ mod lost_history;
 mod lost_majority;
 mod memory;
 mod meta;
+mod minimum_version;
 mod mirrors;
 mod open_blocks;
 mod opening;

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use jetstream::Feature;
 use serde_json::{Value, json};
 
-use crate::message::{ACCOUNT, Message, SYSTEM_ACCOUNT};
+use crate::message::{ACCOUNT, Message};
 use crate::random::Random;
 use crate::scripted::testbed::{Testbed, Ticket};
 use crate::time::{MILLISECOND, SECOND};
@@ -115,28 +114,4 @@ fn replayed_jobs_reach_a_new_replica_and_survive_restarts() {
     bed.run_for(SECOND);
     let jobs = Vec::from_iter(bed.answers(ticket).iter().map(|answer| answer.json()));
     assert_eq!(jobs, Vec::from_iter(0..JOBS));
-}
-
-#[test]
-fn unsigned_letters_return_after_their_leader_has_begun_to_sign() {
-    let mut bed = Testbed::upgraded_without(Feature::Replays);
-    bed.create_stream("S", 3, json!({}));
-    bed.create_stream("DEAD", 3, json!({}));
-    let config = json!({"durable_name": "C", "ack_policy": "explicit", "dead_letter_subject": "DEAD.c"});
-    bed.api(0, ACCOUNT, "CONSUMER.CREATE.S.C", json!({"stream_name": "S", "config": config}));
-    let fail_a_job = |bed: &mut Testbed| {
-        bed.publish(0, "S", 1);
-        let ticket = pull(bed, 0, json!({}));
-        bed.run_for(SECOND);
-        let reply = bed.answers(ticket)[0].message.reply.clone().unwrap();
-        bed.world().publish(0, ACCOUNT, Message::new(reply, "+TERM"));
-        bed.run_for(SECOND);
-    };
-    fail_a_job(&mut bed);
-    assert_eq!(bed.api(0, SYSTEM_ACCOUNT, "META.UPGRADE.FINALIZE", "")["error"], Value::Null);
-    bed.run_for(SECOND);
-    fail_a_job(&mut bed);
-    let ticket = bed.send(0, ACCOUNT, Message::dead_letters("replay", "DEAD", json!({"end_seq": 2})));
-    let answer = bed.wait(ticket);
-    assert_eq!((&answer["count"], &answer["kept"]), (&json!(2), &Value::Null));
 }

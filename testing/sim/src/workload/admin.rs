@@ -69,7 +69,7 @@ impl Clients {
     /// Gives the source another filter that matches every message, so the copy must stay the same.
     pub(crate) fn edit_source(&mut self, name: &str) {
         let mut config = self.stream(name).config.clone();
-        let may_edit = !self.avoids_source_edits && self.stream(name).update.is_none();
+        let may_edit = self.stream(name).update.is_none();
         if let Some(source) = config.sources.first_mut().filter(|_| may_edit) {
             source.filter_subject = self.random.choose(["", "KV.*", "KV.>", "*.*"]).to_owned();
             self.send_update(name, config);

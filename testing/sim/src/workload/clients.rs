@@ -92,8 +92,6 @@ pub(crate) struct Clients {
     pub(crate) replica_counts: Vec<i64>,
     /// The clusters to place streams in. Empty without a super-cluster.
     pub(crate) sites: Vec<&'static str>,
-    /// The cluster version may be too low for a stream to remember what its earlier sources have copied.
-    pub(crate) avoids_source_edits: bool,
     pub(crate) last_operation: u64,
     pub(crate) acknowledged: u64,
     /// Deliveries of an ordering key that has had another message before.
@@ -119,7 +117,6 @@ impl Clients {
             clock: Clock::default(),
             replica_counts: vec![1],
             sites: Vec::new(),
-            avoids_source_edits: false,
             last_operation: 0,
             acknowledged: 0,
             key_successors: 0,

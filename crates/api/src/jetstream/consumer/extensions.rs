@@ -120,7 +120,7 @@ impl Extension {
 
     /// Whether earlier releases have stored its key as plain metadata. Programs may use such a key for their own ends, so
     /// it never makes a request fail: where it cannot take effect, it has none.
-    pub const fn has_lenient_key(self) -> bool {
+    const fn has_lenient_key(self) -> bool {
         matches!(self, Self::Deadline)
     }
 
@@ -128,18 +128,6 @@ impl Extension {
     pub(in crate::jetstream) fn ignores(self, text: &str) -> bool {
         let mut config = ConsumerConfig::default();
         self.has_lenient_key() && (self.set(&mut config, text).is_err() || config.has_short_deadline())
-    }
-
-    /// Whether a server has to support it for this request.
-    pub fn is_requested(self, config: &ConsumerConfig) -> bool {
-        let by_key = config.metadata.get(self.key()).is_some_and(|own| *own != self.off());
-        self.is_set(config) || by_key && !self.has_lenient_key()
-    }
-
-    /// Unsets its field.
-    pub fn clear(self, config: &mut ConsumerConfig) {
-        // Every type reads its own text.
-        let _ = self.set(config, &self.off());
     }
 }
 

@@ -89,11 +89,9 @@ impl ConsumerConfig {
     }
 
     /// Restores the spellings that this update repeats, and that `present` stores without effect, where renaming them would
-    /// stop the program that created the consumer: no update can add a fixed option, and after a rollback the program's
-    /// request would omit any other.
-    pub fn keep_ignored_spellings(&mut self, present: &Self, request: &[u8], may_roll_back: bool) {
-        let is_kept =
-            |own: &Extension| !own.is_set(present) && (may_roll_back || own.update() == Update::Fixed);
+    /// stop the program that created the consumer: no update can add a fixed option.
+    pub fn keep_ignored_spellings(&mut self, present: &Self, request: &[u8]) {
+        let is_kept = |own: &Extension| !own.is_set(present) && own.update() == Update::Fixed;
         for proper in Extension::ALL.into_iter().filter(is_kept).map(Extension::key) {
             let stored = present.metadata.iter().find(|(key, _)| option_keys::is_variant(key, proper));
             let Some((key, value)) = stored else { continue };

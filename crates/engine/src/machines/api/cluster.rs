@@ -140,7 +140,13 @@ pub(super) fn system_request(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str])
         ["ACCOUNT", "PURGE", account] if ctx.meets_level() => purge_account(ctx, account),
         ["SERVER", "DIGEST", account, name] => digest::start(ctx, outgoing, account, name),
         ["META", "UPGRADE", "FINALIZE"] => {
-            submit(ctx, outgoing, Ok(Change::FinalizeUpgrade), response::MetaUpgradeFinalize::done());
+            // A server that waits for its minimum names that version. Every leader proposes it before anything else.
+            let body: serde_json::Value =
+                serde_json::from_slice(&ctx.request.message.payload).unwrap_or_default();
+            let supported = u64::from(ctx.shared.config.supported_version.0);
+            let is_earlier = body["version"].as_u64().is_some_and(|version| version < supported);
+            let change = if is_earlier { Change::Barrier } else { Change::FinalizeUpgrade };
+            submit(ctx, outgoing, Ok(change), response::MetaUpgradeFinalize::done());
         }
         ["BACKUP", verb] => continuous_backup::request(ctx, outgoing, verb),
         _ if !is_administration => ctx.answer::<response::System>(outgoing, Err(refused)),

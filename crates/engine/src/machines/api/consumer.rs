@@ -139,12 +139,8 @@ fn has_lost_its_workers(stream: &StreamEntry) -> bool {
 
 fn create_on(ctx: Ctx, outgoing: &mut Outgoing, stream: &StreamEntry, mut request: CreateConsumerRequest) {
     if let Some(present) = stream.consumers.read().get(request.config.effective_name()) {
-        let is_finalized = ctx.shared.cluster_version().allows(jetstream::Feature::ChangedForms);
-        request.config.keep_ignored_spellings(&present.config, &ctx.request.message.payload, !is_finalized);
-        // A server of an earlier release checks its client's permission only for the field's dead-letter subject.
-        if ctx.request.connection.is_some() || is_finalized {
-            request.config.prefer_changed_forms(&present.config, &ctx.request.message.payload);
-        }
+        request.config.keep_ignored_spellings(&present.config, &ctx.request.message.payload);
+        request.config.prefer_changed_forms(&present.config, &ctx.request.message.payload);
         request.config.keep_omitted(&present.config, &ctx.request.message.payload);
     }
     let pending =

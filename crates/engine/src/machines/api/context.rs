@@ -14,7 +14,7 @@ use api::jetstream::stream::Storage;
 use api::jetstream::{API_LEVEL, MQTT_MESSAGES, health, metadata};
 use jetstream::request::HealthDetail;
 use jetstream::source::{LINEAGE_HEADER, Lineage, SHARED_HEADER};
-use jetstream::{Feature, Request, Response, Stream};
+use jetstream::{Request, Response, Stream};
 use multiraft::{GroupId, NodeId};
 use serde::de::DeserializeOwned;
 
@@ -288,9 +288,8 @@ impl Ctx {
                 if let Some(interval) = config.sync_interval_text.clone().filter(|_| is_affected) {
                     stream.metadata.insert(metadata::SYNC_INTERVAL.to_owned(), interval);
                 }
-                // A client sends the metadata back in an update, and earlier releases would store this entry.
-                let version = self.shared.cluster_version();
-                if stream.name == MQTT_MESSAGES && version.allows(Feature::MqttEscapes) {
+                if stream.name == MQTT_MESSAGES {
+                    let version = self.shared.cluster_version();
                     stream.metadata.insert(metadata::CLUSTER_VERSION.to_owned(), version.to_string());
                 }
             }

@@ -8,7 +8,6 @@ use api::ApiError;
 use api::jetstream::health::{Kind, Problem, Problems, Severity, Totals};
 use api::jetstream::publish_scope::PublishScope;
 use api::jetstream::stream::StreamInfo;
-use jetstream::Feature;
 
 use super::context::Ctx;
 use crate::directory::AccountEntry;
@@ -31,11 +30,10 @@ pub(super) struct Survey {
     bytes_max: usize,
 }
 
-/// A server of an earlier release adds no scope, and passes on one that its client has written.
+/// A request from another server always has a scope. One without gets no rights.
 fn scopes(ctx: &Ctx) -> Vec<PublishScope> {
     let scopes = PublishScope::read_all(&ctx.request.message.headers);
-    let is_known = ctx.request.connection.is_some()
-        || ctx.shared.cluster_version().allows(Feature::ForwardedScopes) && !scopes.is_empty();
+    let is_known = ctx.request.connection.is_some() || !scopes.is_empty();
     if is_known { scopes } else { vec![PublishScope::default()] }
 }
 
@@ -83,7 +81,7 @@ impl Survey {
         let mut names = Vec::from_iter(all.iter().map(|stream| stream.name.to_string()));
         names.retain(|name| may_list || self.permits(&format!("STREAM.INFO.{name}")));
         if names.len() < all.len() || !self.permits("INFO") {
-            let detail = "The user may not read everything, or asks through a leafnode, a renamed import or an earlier release.";
+            let detail = "The user may not read everything, or asks through a leafnode or a renamed import.";
             self.add_gap(Severity::Info, Kind::Unchecked, (&account.name, String::new()), detail.into());
         }
         names
@@ -110,7 +108,7 @@ impl Survey {
                 Severity::Info,
                 Kind::Unchecked,
                 (account, name),
-                "Its leader runs an earlier release.".into(),
+                "Its leader has not answered.".into(),
             );
         };
         if state.consumer_count > 0 && !self.permits(&format!("CONSUMER.LIST.{name}")) {

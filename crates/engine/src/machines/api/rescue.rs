@@ -7,7 +7,6 @@ use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::MetaRescue;
 use api::jetstream::{request, response};
-use jetstream::Feature;
 
 use super::context::Ctx;
 use super::route;
@@ -64,16 +63,13 @@ fn refuse_everywhere(ctx: Ctx, outgoing: &mut Outgoing, error: ApiError) {
     echo(outgoing);
 }
 
-/// Returns a function that has the other servers answer with this error. Those of older releases would try a rescue.
+/// Returns a function that has the other servers answer with this error.
 fn echo(ctx: &Ctx, error: ApiError) -> impl FnOnce(&mut Outgoing) + use<> {
     let (shared, ApiRequest { account, itinerary, message, .. }) = (Arc::clone(&ctx.shared), &ctx.request);
     let itinerary = Itinerary { stage: Stage::RescueRefused(error), ..itinerary.clone() };
     let mut copy =
         ApiRequest::new(Arc::clone(account), itinerary, message.duplicate(), shared.now().monotonic);
     move |outgoing| {
-        if !shared.cluster_version().allows(Feature::RescueAnswers) {
-            return copy.message.reply.abandon("only this server answers");
-        }
         for node in shared.cluster.load().online_peers() {
             route::forward(&shared, outgoing, &copy, node);
         }

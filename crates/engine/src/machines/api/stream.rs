@@ -11,7 +11,6 @@ use api::jetstream::request::{MsgDelete, MsgGet, Purge, StreamInfoDetails};
 use api::jetstream::response::{self, Paged, SUBJECTS_LIMIT};
 use api::jetstream::staging::{Import, Imported, is_staged};
 use api::jetstream::stream::{StreamAlternate, StreamConfig, StreamInfo};
-use jetstream::Feature;
 use jetstream::{Request, Response};
 use multiraft::{GroupId, NodeId};
 
@@ -279,12 +278,6 @@ pub(super) fn import(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
     let body = serde_json::from_slice::<Box<Import>>(&ctx.request.message.payload);
     let body = body.map_err(|error| ErrorCode::INVALID_JSON.because(error));
     let checked = body.and_then(|import| {
-        // A dry run asks this before the stream exists.
-        if matches!(&*import, Import::Consumer(consumer) if consumer.listed().next().is_some()) {
-            ctx.shared
-                .cluster_version()
-                .require(Feature::PendingImport, "the import of unacknowledged messages")?;
-        }
         let stream = ctx.stream(name)?;
         let Import::Consumer(consumer) = &*import else { return Ok((import, stream, None)) };
         let pending = dead_letter_cycles::check_consumer(&ctx.request.account, name, &consumer.config)?;

@@ -132,15 +132,8 @@ impl Worker {
                 || others_wait.get() && segments >= SEGMENTS_PER_TURN
         };
         let (segment_bytes, retention) = (cx.settings.segment_bytes, cx.settings.retention);
-        let allows_bases = shared.cluster_version().allows(jetstream::Feature::BackupBases);
-        let upload = Upload {
-            repository,
-            budget: &cx.budget,
-            segment_bytes,
-            retention,
-            allows_bases,
-            should_pause: &should_pause,
-        };
+        let upload =
+            Upload { repository, budget: &cx.budget, segment_bytes, retention, should_pause: &should_pause };
         let result = history.upload(&upload, capture).await;
         history.has_garbage |= result.is_err();
         if std::mem::take(&mut history.has_garbage) {

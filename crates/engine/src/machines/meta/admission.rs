@@ -1,6 +1,5 @@
 //! The meta leader admits servers, and keeps the catalogue's record of them current.
 
-use jetstream::{ClusterVersion, Feature};
 use multiraft::NodeId;
 
 use super::context::Context;
@@ -11,7 +10,7 @@ use super::peers::{Peer, Peers};
 use super::raft::MetaGroup;
 use super::super_cluster::Links;
 use super::upgrade;
-use crate::catalogue::{Amnesia, Command, Server, ServerState, Servers};
+use crate::catalogue::{Command, Server, ServerState, Servers};
 use crate::peer::frame::{Admission, Hello};
 use crate::storage::identity::Identity;
 
@@ -30,27 +29,12 @@ pub(super) struct Admissions<'a> {
     identity: &'a Identity,
     peers: &'a Peers,
     links: Links<'a>,
-    version: ClusterVersion,
-    /// A member that would ignore what the catalogue says about clusters and leafnodes.
-    outdated: Option<&'a Server>,
 }
 
 impl<'a> Admissions<'a> {
-    pub(super) fn new(
-        cx: &Context,
-        identity: &'a Identity,
-        meta: &'a MetaGroup,
-        leader: &'a Leader,
-        peers: &'a Peers,
-    ) -> Self {
+    pub(super) fn new(cx: &Context, identity: &'a Identity, meta: &'a MetaGroup, peers: &'a Peers) -> Self {
         let links = Links::new(peers, identity, &meta.catalogue, cx.ticks);
-        Self {
-            identity,
-            peers,
-            links,
-            version: cx.shared.cluster_version(),
-            outdated: leader.server_without(cx, Feature::SuperClusters),
-        }
+        Self { identity, peers, links }
     }
 
     /// Whether a peer belongs to this cluster or may join it.
@@ -65,7 +49,7 @@ impl<'a> Admissions<'a> {
     fn seat(&self, servers: &Servers, peer: &Peer) -> Result<Seat, String> {
         let profile = &peer.hello.profile;
         let name = &profile.name;
-        if let Some(refusal) = upgrade::refusal(profile, servers.finalized.unwrap_or(self.version)) {
+        if let Some(refusal) = upgrade::refusal(profile, self.peers.required_version(servers)) {
             return Err(refusal);
         }
         let is_older_twin = |other: &Peer| {
@@ -89,7 +73,6 @@ impl<'a> Admissions<'a> {
         let is_hub_namesake =
             |server: &Server| !server.profile.is_extension && server.profile.cluster == profile.cluster;
         let is_new_leaf = known.is_none() && profile.is_extension && peer.remote_cluster.is_some();
-        let outdated = self.outdated.filter(|_| known.is_none() && peer.remote_cluster.is_some());
         let replaced = known.filter(|server| server.state == ServerState::Replaced);
         let may_return = |own: &Server| match namesake {
             Some(other) => {
@@ -110,8 +93,6 @@ impl<'a> Admissions<'a> {
         } else if replaced.is_some() || known.is_none() && peer.hello.cluster != 0 {
             Err("the cluster has replaced or forgotten this store; move it away and start with an empty one"
                 .to_owned())
-        } else if let Some(Server { profile, .. }) = outdated {
-            Err(format!("server {:?} does not support super-clusters; upgrade or remove it", profile.name))
         } else if is_new_leaf && servers.active().any(is_hub_namesake) {
             Err(format!("another cluster is named {:?}; give each cluster its own name", profile.cluster))
         } else if namesake
@@ -164,7 +145,7 @@ pub(super) fn admit_servers(
     let seat = (identity.node, replacement.map(|server| server.node));
     register(leader, cx, meta, own, seat);
     for peer in peers.all.values().filter(|peer| peer.is_online()) {
-        let admissions = Admissions::new(cx, identity, meta, leader, peers);
+        let admissions = Admissions::new(cx, identity, meta, peers);
         if admissions.is_applicant(peer)
             && let Ok(seat @ (_, replaces)) = admissions.seat(&leader.overlay().servers, peer)
             // A process that has just ended still looks online, and must not replace its successor.
@@ -198,7 +179,7 @@ fn has_quorum_without(leader: &Leader, meta: &MetaGroup, old: NodeId) -> bool {
 fn register(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, hello: &Hello, (node, replaces): Seat) {
     let known = leader.overlay().servers.get(node);
     if known.is_some_and(|server| server.state == ServerState::Replaced) {
-        return take_back(leader, cx, meta, hello, (node, replaces));
+        return take_back(leader, meta, hello, (node, replaces));
     }
     let command = match known.filter(|server| server.profile == hello.profile) {
         None => {
@@ -209,7 +190,7 @@ fn register(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, hello: &Hel
                 cancel_automatic_moves(leader, meta, old);
                 tracing::warn!("JetStream: server {:?} has returned with an empty store", hello.profile.name);
             }
-            registration(cx, hello, (node, replaces))
+            registration(hello, (node, replaces))
         }
         Some(server) if hello.retired_meta_replica == Some(server.meta_replica) => {
             Command::ReplaceMetaReplica { node }
@@ -226,20 +207,19 @@ fn register(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, hello: &Hel
 
 /// Gives a replaced store the replicas of its replacement, under new ids. Its unreplicated streams then start
 /// a new epoch from its own copies. The record becomes active last, so an interrupted attempt is repeated.
-fn take_back(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, hello: &Hello, (node, replaces): Seat) {
+fn take_back(leader: &mut Leader, meta: &mut MetaGroup, hello: &Hello, (node, replaces): Seat) {
     tracing::warn!("JetStream: server {:?} has returned with an earlier store", hello.profile.name);
-    let registration = registration(cx, hello, (node, replaces));
+    let registration = registration(hello, (node, replaces));
     for command in [registration, Command::ReplaceMetaReplica { node }, Command::ReadmitServer { node }] {
         leader.propose(meta, command);
     }
 }
 
-pub(super) fn registration(cx: &Context, hello: &Hello, (node, replaces): Seat) -> Command {
-    let is_forked = hello.amnesia.is_forked && cx.shared.cluster_version().allows(Feature::ForkDetection);
+pub(super) fn registration(hello: &Hello, (node, replaces): Seat) -> Command {
     Command::Register {
         node,
         profile: Box::new(hello.profile.clone()),
-        amnesia: Amnesia { is_forked, ..hello.amnesia.clone() },
+        amnesia: hello.amnesia.clone(),
         replaces,
         lineage: hello.lineage.clone(),
     }

@@ -218,15 +218,10 @@ impl Planner<'_> {
         asset: &Arc<Asset>,
         mut config: StreamConfig,
     ) -> Result<Decision, ApiError> {
-        if self.catalogue.cluster_version().allows(Feature::SourceNames) {
-            keep_consumer_names(&asset.config, &mut config);
-        }
+        keep_consumer_names(&asset.config, &mut config);
         let guard = dead_letter_cycles::check_stream(account, &config)?;
         let assignment = self.place_update(asset, &config)?.map(Arc::new);
-        // The stream's leader in an earlier release would log the old configuration again, and could undo a later update.
-        let is_unchanged = assignment.is_none()
-            && config == *asset.config
-            && self.catalogue.cluster_version().allows(Feature::UnchangedUpdates);
+        let is_unchanged = assignment.is_none() && config == *asset.config;
         let command =
             Command::Update { account: Arc::clone(&account.name), config: config.into(), assignment };
         let decision = Decision::announced(asset, command, Action::Modify, Some(guard));
@@ -234,8 +229,7 @@ impl Planner<'_> {
     }
 
     fn new_asset(&self, account: &AccountEntry, config: StreamConfig, nodes: &[NodeId]) -> Arc<Asset> {
-        let has_record = self.catalogue.cluster_version().allows(Feature::DurableRecords)
-            && Durables::are_needed(&config, self.shared.config.clustered);
+        let has_record = Durables::are_needed(&config, self.shared.config.clustered);
         Arc::new(Asset {
             account: Arc::clone(&account.name),
             group: self.catalogue.next_group(),
@@ -243,6 +237,7 @@ impl Planner<'_> {
             config: config.into(),
             config_version: 0,
             durables: has_record.then(Arc::default),
+            early_config_version: None,
             assignment: if nodes == [FIRST_NODE] {
                 catalogue::standalone()
             } else {

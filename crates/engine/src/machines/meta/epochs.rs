@@ -11,8 +11,7 @@
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::request::ServerRescue;
-use api::jetstream::stream::{Retention, Storage};
-use jetstream::Feature;
+use api::jetstream::stream::Storage;
 use jetstream::stream::Rival;
 use multiraft::NodeId;
 use store::stream::Damage;
@@ -193,10 +192,8 @@ pub(super) fn refound(leader: &Leader, cx: &mut Context, asset: &Asset) -> Optio
         (from, may_lose)
     };
     let mut next = asset.assignment.refound(id.node());
-    if cx.shared.cluster_version().allows(Feature::Histories) {
-        let contained = census.reports.iter().filter(|(_, other)| contains(survivor, other, is_forked));
-        next.contained = contained.filter_map(|(id, _)| next.replica_on(id.node())).collect();
-    }
+    let contained = census.reports.iter().filter(|(_, other)| contains(survivor, other, is_forked));
+    next.contained = contained.filter_map(|(id, _)| next.replica_on(id.node())).collect();
     let server = cx.shared.cluster.load().server_name(id.node()).to_owned();
     let (outcome, is_new_history) = match survivor.log {
         None => ("restarts empty".to_owned(), true),
@@ -213,12 +210,10 @@ pub(super) fn refound(leader: &Leader, cx: &mut Context, asset: &Asset) -> Optio
         ),
     };
     let keeps_all = if is_forked { next.contained.len() == next.replicas.len() } else { !may_lose };
-    let saves_lineage = cx.shared.cluster_version().allows(Feature::Histories);
-    // Without a lineage, only a new identity keeps a source from acknowledging other messages under the sequences it has.
-    if is_new_history || (!keeps_all && !saves_lineage && asset.config.retention != Retention::Limits) {
+    if is_new_history {
         next.emptied = cx.now.wall.0;
     }
-    if (is_new_history || !keeps_all) && saves_lineage {
+    if is_new_history || !keeps_all {
         let rivals = census.reports.iter().filter_map(|(_, other)| rival(survivor, other)).collect();
         next.begin_history(&asset.assignment, asset.config.storage, cx.now.wall.0, rivals);
     }

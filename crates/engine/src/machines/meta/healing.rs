@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use jetstream::Feature;
 use multiraft::NodeId;
 use store::Timestamp;
 
@@ -64,8 +63,7 @@ pub(super) fn record_durables(
         asset.assignment.replicas.contains(&sender)
             && Durables::version_of(asset.durables.as_deref()) == change.version
     });
-    // After a rescue, a stream's leader can be ahead of the catalogue's version.
-    if is_current && leader.overlay().cluster_version().allows(Feature::DurableRecords) {
+    if is_current {
         leader.propose(meta, Command::RecordDurables(change));
     }
 }

@@ -151,10 +151,8 @@ pub(super) fn send(
         servers.iter().any(|server| server.profile.store == store && server.state == ServerState::Replaced)
     };
     let waiting_stream = |node| view.waiting_streams.iter().find(|stream| stream.nodes.contains(&node));
-    let admissions = member
-        .leader
-        .as_ref()
-        .map(|leader| Admissions::new(cx, &member.identity, &member.group, leader, peers));
+    let admissions =
+        member.leader.is_some().then(|| Admissions::new(cx, &member.identity, &member.group, peers));
     for routed in peers.routes.peers.iter().filter(|routed| routed.speaks_frames) {
         let peer = peers.all.get(&routed.server_id);
         let echo = peer.filter(|peer| peer.is_heard()).map(|peer| Echo {

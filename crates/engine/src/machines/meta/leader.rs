@@ -10,7 +10,6 @@ use std::sync::Arc;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::{Action, DomainLeaderElected};
-use jetstream::Feature;
 use multiraft::NodeId;
 
 use super::context::Context;
@@ -23,7 +22,7 @@ use super::rebalancer::{Action as RebalanceAction, Facts, Rebalancer};
 use super::stranded::Stranded;
 use crate::base::disk_state::DiskTrouble;
 use crate::base::host::Lane;
-use crate::catalogue::{Asset, Catalogue, Command, META_GROUP, Server};
+use crate::catalogue::{Asset, Catalogue, Command, META_GROUP};
 use crate::peer::cluster::peer_id;
 use crate::planning::dead_letter_cycles::PendingGuard;
 use crate::runtime::advisory;
@@ -80,12 +79,6 @@ impl Leader {
         &self.overlay
     }
 
-    /// A server to name as the reason why a feature is not active.
-    pub(super) fn server_without(&self, cx: &Context, feature: Feature) -> Option<&Server> {
-        let servers = self.overlay.servers.iter().filter(|_| !cx.shared.cluster_version().allows(feature));
-        servers.min_by_key(|server| (server.profile.version().allows(feature), !server.is_active()))
-    }
-
     /// A leader's commits are its own proposals, in order.
     pub(super) fn take_committed(&mut self) -> Option<Command> {
         self.proposed.pop_front().inspect(|_| self.committed += 1)
@@ -138,8 +131,7 @@ impl Leader {
     ) -> Option<Box<Draft>> {
         let result = decision.as_ref().map(|decision| decision.asset.clone()).map_err(Clone::clone);
         let Decision { mut commands, advisories, guard, draft, evacuated, .. } = decision.unwrap_or_default();
-        let recorded = evacuated
-            .filter(|it| !it.is_temporary && cx.shared.cluster_version().allows(Feature::Rebalancing));
+        let recorded = evacuated.filter(|it| !it.is_temporary);
         commands.extend(recorded.map(|it| Command::MarkEvacuated { node: it.node }));
         let has_proposed = !commands.is_empty();
         let propose = |command| {
@@ -181,7 +173,6 @@ impl Leader {
         let actions = rebalancer.tick(&Facts {
             planner: self.planner(cx),
             presence: &self.presence,
-            outdated: self.server_without(cx, Feature::Rebalancing),
             now: cx.now.monotonic,
             tick: cx.ticks,
         });

@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use jetstream::ClusterVersion;
 use multiraft::HardState;
 
 use super::admission::registration;
@@ -63,14 +62,18 @@ impl Member {
         self.identity.has_pending_amnesia(&self.group.catalogue)
     }
 
-    /// As the meta leader, finalizes an upgrade that is due. A new cluster has no release to return to, so it starts at
-    /// the highest version that all servers which are about to join support.
+    /// As the meta leader, finalizes the minimum version despite any hold, and an upgrade that is due. A new cluster has no
+    /// release to return to, so it starts at the highest version that all servers which are about to join support.
     pub(super) fn finalize_upgrade(&mut self, cx: &Context, peers: &Peers) {
         let Some(leader) = &mut self.leader else { return };
         let supported = cx.shared.config.supported_version;
-        let common = peers.heard().map(|peer| peer.hello.profile.version()).fold(supported, Ord::min);
-        if std::mem::take(&mut self.is_store_new) && common > ClusterVersion::UNFINALIZED_MAX {
-            leader.propose(&mut self.group, Command::Finalize(common));
+        let mut first = supported.minimum();
+        if std::mem::take(&mut self.is_store_new) {
+            let versions = peers.heard().map(|peer| peer.hello.profile.version());
+            first = versions.filter(|version| *version >= first).fold(supported, Ord::min);
+        }
+        if leader.overlay().cluster_version() < first {
+            leader.propose(&mut self.group, Command::Finalize(first));
         }
         let upgrade = Upgrade { catalogue: leader.overlay(), view: &cx.shared.cluster.load(), supported };
         if let Some(command) = upgrade.finalize_if_due() {
@@ -237,7 +240,7 @@ impl Member {
         if self.identity.cluster == 0 || !catalogue.servers.is_active(node) {
             return Err(refuse("raft: not a voting member"));
         }
-        catalogue.apply(registration(cx, own, (node, None)));
+        catalogue.apply(registration(own, (node, None)));
         catalogue.rescue(node, streams);
         let id = catalogue.servers.get(node).map(|server| server.meta_replica).unwrap_or_default();
         let take_id = |next: &mut Identity| (next.meta_replica, next.is_meta_retired) = (id, false);

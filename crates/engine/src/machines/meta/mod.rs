@@ -287,9 +287,10 @@ impl Meta {
             self.member.group.mark_commit();
             self.witnesses.save(&self.cx.shared, &self.peers, &self.member.group);
             self.check_leader();
+            upgrade::request_minimum(&mut self.cx, &self.member.group.catalogue);
             self.rescue_wiped_majority();
             if let Member { leader: Some(leader), group, identity, .. } = &mut self.member {
-                voters::replace_dead_voters(leader, &self.cx, group, identity.node);
+                voters::replace_dead_voters(leader, group, identity.node);
                 healing::heal(leader, &mut self.cx, group);
                 stepdown::leave_bad_disk(leader, &self.cx, group);
             }
@@ -473,7 +474,7 @@ impl Meta {
                     member.group.persist(Persist { hard_state, reset, entries, membership }, ticket);
                 }
                 Output::Send { node, bytes } => {
-                    cx.shared.transport.send_raft(&mut *cx.outgoing, node, Lane::Control, &bytes)
+                    cx.shared.transport.send_raft(&mut *cx.outgoing, node, &bytes)
                 }
                 Output::Committed { entries, through, term, .. } => {
                     self.apply(&entries, Position { index: through, term })
@@ -510,6 +511,7 @@ impl Meta {
             self.publish_view();
             leader::announce(&mut self.cx);
         }
+        self.member.finalize_upgrade(&self.cx, &self.peers);
     }
 
     fn apply(&mut self, entries: &[Entry], through: Position) {
@@ -536,6 +538,9 @@ impl Meta {
             self.cx.shared.mailboxes.post_to_shards(|| ShardInput::VersionChanged);
         }
         self.member.with_streams(&self.cx, |streams, desired| streams.reconcile(desired, changed));
+        if activated.is_some() {
+            self.member.with_streams(&self.cx, Streams::sweep_orphans);
+        }
         self.member.leader.iter_mut().for_each(|leader| leader.answer_ready(&mut self.cx));
     }
 }

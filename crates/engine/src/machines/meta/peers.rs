@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use jetstream::ClusterVersion;
 use multiraft::NodeId;
 
 use super::context::Context;
@@ -12,7 +13,7 @@ use super::raft::MetaGroup;
 use crate::base::clock::TICK;
 use crate::base::host::{GatewayState, Routes};
 use crate::base::room::Room;
-use crate::catalogue::{Catalogue, ServerState};
+use crate::catalogue::{Catalogue, ServerState, Servers};
 use crate::peer::cluster::Contact;
 use crate::peer::frame::{Hello, VERSION};
 use crate::runtime::shared::Shared;
@@ -95,12 +96,14 @@ pub(super) struct Peers {
     pub(super) last_heard: BTreeMap<NodeId, u64>,
     /// Why the meta leader does not admit this server.
     pub(super) refusal: Option<String>,
+    minimum_version: ClusterVersion,
 }
 
 impl Peers {
     pub(super) fn new(shared: &Shared) -> Self {
         Self {
             routes: if shared.config.clustered { shared.host.routes() } else { Routes::default() },
+            minimum_version: shared.config.supported_version.minimum(),
             ..Self::default()
         }
     }
@@ -118,6 +121,11 @@ impl Peers {
         self.gateways_since.get(name).copied()
     }
 
+    /// The cluster version that a peer has to support to be a member.
+    pub(super) fn required_version(&self, servers: &Servers) -> ClusterVersion {
+        servers.finalized.unwrap_or_default().max(self.minimum_version)
+    }
+
     /// The peer process that speaks for each node. Of two with the same store, the first one heard stays.
     pub(super) fn members(&self, identity: &Identity, group: &MetaGroup) -> BTreeMap<NodeId, &Peer> {
         let catalogue = &group.catalogue;
@@ -132,7 +140,7 @@ impl Peers {
                 && peer.is_verified()
                 && cluster == identity.cluster
                 && node != identity.node
-                && catalogue.servers.finalized.is_none_or(|version| profile.version() >= version)
+                && profile.version() >= self.required_version(&catalogue.servers)
                 && record.is_none_or(|server| server.state != ServerState::Replaced || may_have_returned)
         };
         let mut members: Vec<&Peer> = self.all.values().filter(is_member).collect();

@@ -380,7 +380,9 @@ impl MetaGroup {
     /// Takes the catalogue of a snapshot that is on disk. Returns false if Raft cannot continue from it.
     pub(super) fn restore(&mut self, cx: &mut Context, Snapshot { catalogue, meta }: Snapshot) -> bool {
         let position = meta.position;
+        let early = self.catalogue.early_sources();
         (self.catalogue, self.is_catalogue_suspect) = (catalogue, false);
+        self.catalogue.mark_early_sources(early);
         let is_restored = self.raft.restore(META_GROUP, meta);
         if is_restored {
             (self.applied, self.saved, self.unsaved_bytes) = (position, position.index, 0);

@@ -15,7 +15,6 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::staging;
 use api::jetstream::stream::{Retention, StreamSource};
 use budget::Backoff;
-use jetstream::Feature;
 use jetstream::source::{consumer_names, delete_subject, index_name};
 use serde::Deserialize;
 
@@ -56,8 +55,7 @@ pub(super) fn abandon(cx: &Context, catalogue: &Catalogue, command: &Command) ->
         consumers(cx, asset).filter(|(source, _)| may_last(source) && !kept.contains(&index_name(source)));
     let consumers =
         Vec::from_iter(removed.map(|(_, subject)| AbandonedConsumer { stream: name.into(), subject }));
-    (!consumers.is_empty() && catalogue.cluster_version().allows(Feature::ReaderCleanup))
-        .then(|| Command::AbandonConsumers { account: Arc::clone(account), consumers })
+    (!consumers.is_empty()).then(|| Command::AbandonConsumers { account: Arc::clone(account), consumers })
 }
 
 /// The requests of one meta leader, by account and consumer.

@@ -4,7 +4,7 @@
 //! that its stream is deleted or has finished moving away. The recovered catalogue may be older than the data
 //! on disk, so data that it does not assign to this server stays until the catalogue is current.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -31,6 +31,8 @@ pub(super) struct Streams {
     known: BTreeMap<GroupId, KnownStream>,
     /// Data on disk that no shard has opened.
     orphans: BTreeMap<GroupId, GroupLog>,
+    /// Local streams that stay closed until the minimum cluster version is finalized.
+    held_back: BTreeSet<GroupId>,
     /// Restored streams whose creation this leader has proposed.
     drafts: BTreeMap<GroupId, Box<Draft>>,
     is_wal_intact: bool,
@@ -48,6 +50,11 @@ pub(super) struct Desired<'a> {
 impl Desired<'_> {
     fn discard(&self, group: GroupId, evidence: Evidence) {
         self.shared.mailboxes.post(group, ControlInput::Depart(Departure::Judged(evidence)));
+    }
+
+    /// Whether this catalogue has finalized the formats that an open stream writes.
+    fn has_minimum_version(&self, catalogue: &Catalogue) -> bool {
+        catalogue.cluster_version() >= self.shared.config.supported_version.minimum()
     }
 
     fn is_suspended(&self, asset: &Asset) -> bool {
@@ -75,6 +82,7 @@ impl Streams {
         Self {
             known: BTreeMap::new(),
             orphans: on_disk,
+            held_back: BTreeSet::new(),
             drafts: BTreeMap::new(),
             is_wal_intact,
             is_usage_stale: false,
@@ -113,7 +121,10 @@ impl Streams {
                 );
             }
         }
-        desired.shared.health.catalogue_is_read();
+        // A standalone server is about to finalize. Others need their routes for that, which wait for the recovery.
+        if self.held_back.is_empty() || desired.shared.config.clustered {
+            desired.shared.health.catalogue_is_read();
+        }
     }
 
     pub(super) fn reconcile_all(&mut self, desired: &Desired<'_>) {
@@ -124,15 +135,23 @@ impl Streams {
     }
 
     pub(super) fn reconcile(&mut self, desired: &Desired<'_>, mut groups: Vec<GroupId>) {
+        let has_minimum = desired.has_minimum_version(&desired.meta.catalogue);
+        let is_released = has_minimum && !self.held_back.is_empty();
+        if is_released {
+            groups.extend(&self.held_back);
+        }
         // Deletions come first, because a new stream may reuse a name.
         groups.sort_unstable_by_key(|group| (desired.meta.catalogue.group(*group).is_some(), *group));
         groups.dedup();
         groups.iter().for_each(|group| self.discard_displaced(desired, *group));
         for group in groups {
             match desired.meta.catalogue.group(group).cloned() {
-                Some(asset) => self.put_stream(desired, asset),
+                Some(asset) => self.put_stream(desired, asset, has_minimum),
                 None => self.remove_stream(desired, group),
             }
+        }
+        if is_released && desired.shared.health.progress() == Progress::Catalogue {
+            desired.shared.health.catalogue_is_read();
         }
         desired.cluster.set_meta_index(desired.meta.catalogue.applied);
         desired.shared.mailboxes.wake_api();
@@ -149,7 +168,7 @@ impl Streams {
         !desired.meta.is_catalogue_suspect || self.orphans.get(&asset.group).is_some_and(is_known)
     }
 
-    fn put_stream(&mut self, desired: &Desired<'_>, asset: Arc<Asset>) {
+    fn put_stream(&mut self, desired: &Desired<'_>, asset: Arc<Asset>, has_minimum: bool) {
         let group = asset.group;
         let known = self.known.remove(&group);
         let is_updated = known
@@ -159,10 +178,13 @@ impl Streams {
         let account = accounts::entry(desired.shared, &asset.account);
         let entry = account.put_stream(&asset, is_local);
         let was_hosted = known.as_ref().is_some_and(|known| known.is_hosted);
+        let was_held_back = self.held_back.remove(&group);
         let is_hosted = if was_hosted {
             is_local || !asset.assignment.is_settled
         } else {
-            is_local && self.may_open(desired, &asset)
+            let may_open = is_local && self.may_open(desired, &asset);
+            self.held_back.extend((may_open && !has_minimum).then_some(group));
+            may_open && has_minimum
         };
         if is_hosted {
             let log = self.orphans.remove(&group);
@@ -173,7 +195,7 @@ impl Streams {
             // A damaged WAL without a trace of the stream may have lost all of it.
             let is_replayed = match log.as_ref().filter(|log| log.end().index > 0) {
                 Some(log) => log.is_whole(),
-                None => self.is_wal_intact || !is_recovering && log.is_none(),
+                None => self.is_wal_intact || !is_recovering && !was_held_back && log.is_none(),
             };
             let assign = Assign {
                 account: Arc::clone(&account),
@@ -211,18 +233,26 @@ impl Streams {
         let amnesia = &desired.identity.amnesia;
         let is_forked =
             amnesia.is_forked && amnesia.all && desired.identity.has_pending_amnesia(&desired.meta.catalogue);
-        let mut is_done = true;
-        for (group, known) in self.known.iter_mut().filter(|(_, known)| known.is_hosted) {
-            let old = known.entry.asset.load_full();
+        let is_lost = |old: &Arc<Asset>| {
             // After a fork, a missing stream may look deleted only because another one had its number.
-            let is_unlisted = is_forked || !next.is_deleted(*group);
-            let is_lost = next.group(*group).map_or(is_unlisted, |new| !new.is_same_stream(&old));
-            if is_lost && old.config.storage == Storage::File {
-                (known.is_leaving, is_done) = (true, false);
-                desired.discard(*group, Evidence::Lacking(old, Doubt::Unlisted));
+            let is_unlisted = is_forked || !next.is_deleted(old.group);
+            old.config.storage == Storage::File
+                && next.group(old.group).map_or(is_unlisted, |new| !new.is_same_stream(old))
+        };
+        let local =
+            self.known.iter().filter(|(group, known)| known.is_hosted || self.held_back.contains(group));
+        let lost = Vec::from_iter(local.map(|(_, known)| known.entry.asset.load_full()).filter(is_lost));
+        for old in &lost {
+            // Only an open stream can be set aside.
+            if self.held_back.contains(&old.group) {
+                self.put_stream(desired, Arc::clone(old), desired.has_minimum_version(next));
+            }
+            if let Some(known) = self.known.get_mut(&old.group).filter(|known| known.is_hosted) {
+                known.is_leaving = true;
+                desired.discard(old.group, Evidence::Lacking(Arc::clone(old), Doubt::Unlisted));
             }
         }
-        is_done
+        lost.is_empty()
     }
 
     pub(super) fn finish_set_aside(&mut self, group: GroupId) {
@@ -257,6 +287,7 @@ impl Streams {
 
     fn remove_stream(&mut self, desired: &Desired<'_>, group: GroupId) {
         let Some(KnownStream { account, entry, is_hosted, .. }) = self.known.remove(&group) else { return };
+        self.held_back.remove(&group);
         account.remove_stream(&entry);
         // Its mirrors now answer its direct gets.
         for mirror in account.mirrors(&entry.name).iter().filter(|mirror| mirror.is_local()) {
@@ -276,7 +307,7 @@ impl Streams {
     pub(super) fn sweep_orphans(&mut self, desired: &Desired<'_>) {
         let is_catalogue_complete =
             if desired.identity.has_peers { desired.meta.is_current() } else { self.is_wal_intact };
-        if !is_catalogue_complete {
+        if !is_catalogue_complete || !desired.has_minimum_version(&desired.meta.catalogue) {
             return;
         }
         let is_obsolete = |group: GroupId| match desired.meta.catalogue.group(group) {

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering::SeqCst;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::Placement;
-use jetstream::Feature;
 use multiraft::{NodeId, PeerId};
 
 use super::context::Context;
@@ -43,7 +42,7 @@ fn promotable(cx: &Context, meta: &MetaGroup, wanted: &Placement) -> Option<Node
         server.is_some_and(|own| own.is_online && !own.is_leaving && own.is_wanted(Some(wanted)))
     };
     let mut nodes = meta.catalogue.servers.electorate().into_iter().map(|server| server.node);
-    nodes.find(is_suitable).filter(|_| cx.shared.cluster_version().allows(Feature::SuperClusters))
+    nodes.find(is_suitable)
 }
 
 pub(super) fn advance_promotion(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, own: ReplicaId) {

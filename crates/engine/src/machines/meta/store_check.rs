@@ -4,8 +4,6 @@
 //! history with other servers, that history has the running majority. The server that saw the lost writes then gives
 //! up its ids instead, takes the majority's catalogue, and each of its streams continues from the longer history.
 
-use jetstream::Feature;
-
 use super::context::Context;
 use super::member::Member;
 use super::peers::Peer;
@@ -58,7 +56,7 @@ pub(super) fn verify_store(
 
 /// Leaves the history that contains the run, unless this server already follows a meta leader.
 fn give_way(cx: &mut Context, member: &mut Member, witnesses: &mut WitnessFile, fork: Fork) {
-    if member.group.is_current() || !cx.shared.cluster_version().allows(Feature::ForkDetection) {
+    if member.group.is_current() {
         return;
     }
     let Some(cause) = member.group.catalogue.servers.iter().find(|own| own.profile.store == fork.store)

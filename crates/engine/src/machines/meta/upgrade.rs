@@ -2,6 +2,9 @@
 //!
 //! Each server times its own run and shows the result in its heartbeats. So the meta leader keeps no timer, no wall
 //! clock is involved, and any one server can hold the upgrade.
+//!
+//! Below its minimum version, a server opens no stream, because it would write formats that the store does not yet
+//! announce. It stays in the meta group, and finalizes that version as the leader, or else asks the leader to.
 
 use std::time::Duration;
 
@@ -11,9 +14,17 @@ use api::monitor::{UpgradeInfo, UpgradeState};
 use jetstream::ClusterVersion;
 
 use super::context::Context;
+use super::peers::Peers;
+use super::raft::MetaGroup;
+use crate::base::host::Lane;
 use crate::catalogue::{Catalogue, Command, Profile, ServerState};
 use crate::peer::cluster::{ClusterView, ServerView};
-use crate::peer::frame::Finalization;
+use crate::peer::frame::{ApiFrame, Body, Finalization};
+use crate::peer::request::Itinerary;
+use crate::runtime::frames;
+
+/// Ticks after a start at which a server reports that it still waits for its minimum version.
+const REPORT_TICKS: u64 = 30;
 
 /// The monotonic time from which this server agrees to finalize.
 pub(super) fn due_at(cx: &Context) -> Option<Duration> {
@@ -36,6 +47,57 @@ pub(super) fn refusal(profile: &Profile, active: ClusterVersion) -> Option<Strin
     })
 }
 
+/// Asks another server that leads the meta group for the minimum version, if the catalogue is below it. A leader of the
+/// last release grants that once all members are online.
+pub(super) fn request_minimum(cx: &mut Context, catalogue: &Catalogue) {
+    let (config, view) = (&cx.shared.config, cx.shared.cluster.load());
+    let minimum = config.supported_version.minimum();
+    if catalogue.cluster_version() < minimum
+        && let Some(leader) = view.meta_leader.filter(|node| *node != view.node)
+        && let Some(account) = config.system_account.as_deref()
+    {
+        let itinerary = Itinerary { path: "META.UPGRADE.FINALIZE".to_owned(), ..Itinerary::default() };
+        let subject = format!("$JS.API.{}", itinerary.path);
+        let frame = ApiFrame::Forward { account: account.into(), itinerary, lengths: [subject.len(), 0, 0] };
+        let message = format!(r#"{subject}{{"version":{minimum}}}"#);
+        frames::send(
+            &cx.shared,
+            &mut *cx.outgoing,
+            leader,
+            Lane::Control,
+            Body::Api(frame.into()),
+            message.as_bytes(),
+        );
+    }
+}
+
+/// Why this server is still below its minimum version, if that needs an administrator.
+pub(super) fn wait_for_minimum(cx: &Context, meta: &MetaGroup, peers: &Peers) -> Option<String> {
+    let minimum = cx.shared.config.supported_version.minimum();
+    if meta.catalogue.cluster_version() >= minimum || cx.ticks < REPORT_TICKS {
+        return None;
+    }
+    let outdated = peers.heard().map(|peer| &peer.hello.profile).find(|own| own.version() < minimum);
+    let remedy = match outdated {
+        Some(server) => format!(
+            "server {:?} supports only version {}; upgrade all servers to {} first, or stop all servers and start them \
+             with this release",
+            server.name,
+            server.version(),
+            ClusterVersion::LAST_RELEASE
+        ),
+        None if meta.catalogue.is_untouched() => return None,
+        None if meta.view().leader().is_some() => {
+            "the meta leader has not granted that; start or remove the servers that are offline".to_owned()
+        }
+        None => {
+            "that takes a majority of the servers; start the others, or rescue the cluster if they are lost"
+                .to_owned()
+        }
+    };
+    Some(format!("this server opens no stream until cluster version {minimum} is finalized, and {remedy}"))
+}
+
 /// The facts that decide the cluster version.
 pub(super) struct Upgrade<'a> {
     pub(super) catalogue: &'a Catalogue,
@@ -55,18 +117,6 @@ impl Upgrade<'_> {
             };
             is_member.then_some(server)
         })
-    }
-
-    fn active_version(&self) -> ClusterVersion {
-        match self.catalogue.servers.finalized {
-            Some(version) => version,
-            // A standalone server does not update the record that it has from a cluster.
-            None if self.members().count() == 1 => ClusterVersion::UNFINALIZED_MAX,
-            None => {
-                let removed = self.members().filter(|server| server.is_removed);
-                removed.map(|server| server.version).fold(self.catalogue.cluster_version(), Ord::min)
-            }
-        }
     }
 
     /// Names a server that may be unable to follow the latest version. One that is stopping or offline may return
@@ -122,7 +172,7 @@ impl Upgrade<'_> {
             (UpgradeState::Pending, "the meta leader has yet to commit the finalization".to_owned())
         };
         UpgradeInfo {
-            cluster_version: self.active_version().0,
+            cluster_version: self.catalogue.cluster_version().0,
             supported_version: self.supported.0,
             state,
             reason,

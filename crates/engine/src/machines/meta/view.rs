@@ -124,7 +124,7 @@ impl ViewBuilder<'_> {
             }
         };
         report.cloned().unwrap_or_else(|| RebalanceInfo {
-            reason: "no meta leader that supports rebalancing has reported yet".to_owned(),
+            reason: "no meta leader has reported yet".to_owned(),
             ..RebalanceInfo::default()
         })
     }
@@ -134,6 +134,7 @@ impl ViewBuilder<'_> {
         let mut problems = formation.problems();
         problems.extend(self.heard_epochs.problem(self.member, self.peers));
         problems.extend(wiped_majority::problems(self.cx, self.member, self.peers));
+        problems.extend(upgrade::wait_for_minimum(self.cx, &self.member.group, self.peers));
         problems.extend(waiting.iter().map(|stream| stream.problem.clone()));
         problems
     }

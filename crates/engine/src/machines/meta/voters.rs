@@ -6,10 +6,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use jetstream::Feature;
 use multiraft::NodeId;
 
-use super::context::Context;
 use super::leader::Leader;
 use super::presence::Presence;
 use super::raft::MetaGroup;
@@ -20,7 +18,7 @@ const REPLACE_AFTER: Duration = Duration::from_secs(5);
 /// A server that was passed over has to be online for this long before it displaces a live voter.
 const PROBATION: Duration = Duration::from_secs(30);
 
-pub(super) fn replace_dead_voters(leader: &mut Leader, cx: &Context, meta: &mut MetaGroup, own: NodeId) {
+pub(super) fn replace_dead_voters(leader: &mut Leader, meta: &mut MetaGroup, own: NodeId) {
     let Some(members) = meta.raft.membership(META_GROUP) else { return };
     let servers = &leader.overlay().servers;
     let mut incumbents: Vec<NodeId> = members.voters.iter().map(|peer| peer.node()).collect();
@@ -30,7 +28,7 @@ pub(super) fn replace_dead_voters(leader: &mut Leader, cx: &Context, meta: &mut 
     let nodes = |voters: Vec<ReplicaId>| BTreeSet::from_iter(voters.into_iter().map(ReplicaId::node));
     let (old, new) = (nodes(servers.meta_target().0), nodes(servers.meta_voters(&ranking)));
     let has_absences = !ranking.absent.is_empty() || !servers.ranking.absent.is_empty();
-    if old == new || !has_absences || !cx.shared.cluster_version().allows(Feature::VoterRanking) {
+    if old == new || !has_absences {
         return;
     }
     let names = |of: &BTreeSet<NodeId>, without| {

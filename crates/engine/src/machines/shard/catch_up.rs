@@ -104,19 +104,8 @@ pub(super) fn receive_chunk(
     if (session.next..session.next + WINDOW_CHUNKS).contains(&number) {
         session.point = session.point.take().or(point);
         session.received.insert(number, data);
-        let leader = session.leader;
-        note_progress(&mut replicas.cx, group, leader);
+        replicas.cx.catch_ups.stalls.remove(&group);
         advance(replicas, group);
-    }
-}
-
-/// A leader without flow control does not report its waiting transfers. They share one connection, so a chunk
-/// of one is the only sign that the others wait their turn.
-fn note_progress(cx: &mut Context, group: GroupId, leader: NodeId) {
-    cx.catch_ups.stalls.remove(&group);
-    if cx.shared.transport.link(&cx.shared.cluster.load(), leader).is_none() {
-        let waiting = cx.catch_ups.sessions.values_mut().filter(|session| session.leader == leader);
-        waiting.for_each(|session| session.idle_ticks = 0);
     }
 }
 

@@ -5,7 +5,6 @@ use multiraft::{Entry, GroupId, Output, PeerId, Position};
 use super::context::Context;
 use super::replica::Replica;
 use super::replicas::Replicas;
-use crate::base::host::Lane;
 use crate::storage::raft_log::Persist;
 
 /// Handles all of Raft's output. Returns false if there was none.
@@ -15,7 +14,7 @@ pub(super) fn drain(replicas: &mut Replicas) -> bool {
         has_worked = true;
         if let Output::Send { node, bytes } = &output {
             let cx = &mut replicas.cx;
-            cx.shared.transport.send_raft(&mut *cx.outgoing, *node, Lane::Append, bytes);
+            cx.shared.transport.send_raft(&mut *cx.outgoing, *node, bytes);
         } else if let Some(group) = output.group() {
             replicas.with(group, |replica, cx| handle(replica, cx, output));
         }

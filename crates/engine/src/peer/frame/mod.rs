@@ -74,37 +74,39 @@ impl Body {
     /// The feature that a receiver needs to understand it.
     pub(crate) fn feature(&self) -> Option<Feature> {
         match self {
-            Self::Hello(_) => None,
+            Self::Hello(_) | Self::Link(_) => None,
             Self::Meta(frame) => match frame {
-                MetaFrame::Fetch(_) | MetaFrame::Snapshot | MetaFrame::Reports(_) | MetaFrame::Usage(_) => {
-                    None
-                }
-                MetaFrame::Durables(..) => Some(Feature::DurableRecords),
-                MetaFrame::Survey(_) | MetaFrame::Samples { .. } => Some(Feature::Rebalancing),
+                MetaFrame::Fetch(_)
+                | MetaFrame::Snapshot
+                | MetaFrame::Reports(_)
+                | MetaFrame::Usage(_)
+                | MetaFrame::Durables(..)
+                | MetaFrame::Survey(_)
+                | MetaFrame::Samples { .. } => None,
             },
             Self::Stream(_, frame) => match frame {
                 StreamFrame::Fetch { .. }
                 | StreamFrame::Chunk { .. }
                 | StreamFrame::ChunkAck { .. }
                 | StreamFrame::RepairRequest { .. }
-                | StreamFrame::Repair { .. } => None,
-                StreamFrame::Check(_) => Some(Feature::DigestChecks),
-                StreamFrame::Handover(_) | StreamFrame::Inboxes(_) => Some(Feature::Handovers),
-                StreamFrame::Placed { .. } | StreamFrame::Rebalance { .. } => Some(Feature::Rebalancing),
-                StreamFrame::DirectGet { .. } | StreamFrame::MirrorState { .. } => {
-                    Some(Feature::ReplicaReads)
-                }
+                | StreamFrame::Repair { .. }
+                | StreamFrame::Check(_)
+                | StreamFrame::Handover(_)
+                | StreamFrame::Inboxes(_)
+                | StreamFrame::Placed { .. }
+                | StreamFrame::Rebalance { .. }
+                | StreamFrame::DirectGet { .. }
+                | StreamFrame::MirrorState { .. } => None,
             },
             Self::Api(frame) => match **frame {
-                ApiFrame::Forward { .. } | ApiFrame::ListItem { .. } => None,
-                ApiFrame::Answer { .. } => Some(Feature::SuperClusters),
-                ApiFrame::Watched { .. } | ApiFrame::Counts(_) => Some(Feature::ApiSharing),
+                ApiFrame::Forward { .. }
+                | ApiFrame::ListItem { .. }
+                | ApiFrame::Answer { .. }
+                | ApiFrame::Watched { .. }
+                | ApiFrame::Counts(_) => None,
             },
-            Self::Link(_) => Some(Feature::FlowControl),
             Self::Backup(frame) => match **frame {
-                BackupFrame::Poll(_) | BackupFrame::Report(_) | BackupFrame::Loss => {
-                    Some(Feature::ContinuousBackup)
-                }
+                BackupFrame::Poll(_) | BackupFrame::Report(_) | BackupFrame::Loss => None,
                 BackupFrame::RenewClaim => Some(Feature::BackupClaims),
             },
         }

@@ -114,7 +114,7 @@ pub(super) fn is_filtered_out(working: &WorkingCopy, ctx: &Context<'_>, sequence
 fn finish_acked(working: &mut WorkingCopy, ctx: &Context<'_>, sequence: u64, now: Timestamp) {
     match working.definition().settings.ack {
         AckPolicy::All | AckPolicy::FlowControl => working.ack_up_to(ctx, sequence, now),
-        AckPolicy::Explicit | AckPolicy::None => working.ack_one(ctx, sequence, now),
+        AckPolicy::Explicit | AckPolicy::None => working.ack_one(sequence, now),
     }
     working.report.acked_at = Some(now);
 }

@@ -168,7 +168,7 @@ impl DeadLetterQueue {
             None => {
                 self.remove(sequence);
                 self.error = None;
-                working.ack_as(ctx, sequence, Operation::DeadLettered { sequence }, now);
+                working.ack_as(sequence, Operation::DeadLettered { sequence }, now);
             }
         }
     }
@@ -271,13 +271,9 @@ fn dead_letter_headers(
     let (definition, state) = (working.definition(), working.state());
     let (stream, consumer, sequence) = (ctx.facts.name(), &*definition.name, original(message.sequence));
     let (deliveries, cause) = why;
-    let mut id = format!("{}{sequence}", definition.dead_letter_id_prefix(ctx));
-    // A leader of an earlier release has to repeat the same id.
-    if ctx.outside.cluster_version().allows(Feature::DeadLetterTimestamps) {
-        id = format!("{id}:{:x}", message.timestamp.0);
-    }
+    let mut id = format!("{}{sequence}:{:x}", definition.dead_letter_id_prefix(ctx), message.timestamp.0);
     // A job that fails again after a reset or a replay is no duplicate of its first dead letter, which may be gone.
-    if state.generation > 0 && ctx.outside.cluster_version().allows(Feature::Replays) {
+    if state.generation > 0 {
         id = format!("{id}:{}", state.generation);
     }
     if let Some(job) = state.replayed(message.sequence) {
@@ -327,13 +323,13 @@ fn with_conditions(ctx: &Context<'_>, letter: &[u8]) -> Bytes {
 
 /// The dead letter subject was removed from the configuration. Ends the waiting messages as if there had
 /// been none.
-pub(super) fn cancel_dead_letters(ctx: &Context<'_>, working: &mut WorkingCopy, now: Timestamp) {
+pub(super) fn cancel_dead_letters(working: &mut WorkingCopy, now: Timestamp) {
     let open = working.state().dead_letters.iter().flat_map(|dead_letters| &dead_letters.open);
     let open: Vec<(u64, Cause)> = open.map(|(sequence, cause)| (*sequence, cause.clone())).collect();
     for (sequence, cause) in open {
         match cause {
             Cause::MaxDeliver => working.exhaust(sequence, now),
-            Cause::Terminated(_) => working.ack_one(ctx, sequence, now),
+            Cause::Terminated(_) => working.ack_one(sequence, now),
         }
     }
 }

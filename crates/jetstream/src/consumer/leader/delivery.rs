@@ -16,7 +16,6 @@ use super::receiver::{Idle, Receiver, Rest};
 use super::receivers::Receivers;
 use super::wire::{send_status, with_header};
 use super::working::{Candidate, READ_AGAIN, WorkingCopy};
-use crate::Feature;
 use crate::consumer::context::{Budget, Context};
 use crate::consumer::state::committed::Committed;
 use crate::consumer::state::key::{Key, key_of};
@@ -133,7 +132,7 @@ impl Round<'_> {
         }
         let mut candidate = self.candidate(ctx, rest)?;
         let message = &mut candidate.message;
-        if self.is_excluded(ctx, message) {
+        if self.is_excluded(message) {
             self.working.unpark(message, self.now);
             return Ok(0);
         }
@@ -175,11 +174,10 @@ impl Round<'_> {
 
     /// Whether a message was parked under an earlier filter, and does not match the present one.
     #[inline]
-    fn is_excluded(&self, ctx: &Context<'_>, message: &Message) -> bool {
+    fn is_excluded(&self, message: &Message) -> bool {
         self.working.state().parked.contains(message.sequence)
             && !is_alias(message.sequence)
             && !self.committed.definition().settings.filter.matches(&message.subject)
-            && ctx.outside.cluster_version().allows(Feature::LargeBacklogs)
     }
 
     /// The message to deliver next.
@@ -276,7 +274,7 @@ impl Round<'_> {
     /// Parks a message and returns its size. At a limit, the parked ones are still delivered, which frees memory.
     fn park(&mut self, ctx: &Context<'_>, message: &Message, key: Key) -> Result<u64, Idle> {
         let (parked, held_back_max) =
-            (self.working.state().parked.len(), self.committed.definition().settings.held_back_max(ctx));
+            (self.working.state().parked.len(), self.committed.definition().settings.held_back_max());
         if self.working.keys().index().is_some_and(|index| index.is_full(held_back_max)) {
             return Err(Idle::Blocked);
         }

@@ -27,7 +27,6 @@ use crate::consumer::state::progress::Holder;
 use crate::consumer::state::report::Report;
 use crate::effect::{Effect, Effects, Send};
 use crate::requester::Requester;
-use crate::version::{ClusterVersion, Feature};
 
 const VERSION: u8 = 1;
 /// The size limit of a handover, enough for about 50,000 pull requests. Those that do not fit stay with the old
@@ -71,15 +70,14 @@ pub enum HandoverError {
 pub struct HandoverWriter {
     bytes: Vec<u8>,
     header_bytes: usize,
-    cluster_version: ClusterVersion,
 }
 
 impl HandoverWriter {
     /// An empty handover. `now` is the stream's time.
-    pub fn new(now: Timestamp, cluster_version: ClusterVersion) -> Self {
+    pub fn new(now: Timestamp) -> Self {
         let mut bytes = vec![VERSION];
         bytes.put_signed(now.0);
-        Self { header_bytes: bytes.len(), bytes, cluster_version }
+        Self { header_bytes: bytes.len(), bytes }
     }
 
     /// The encoded handover, of at most [`HANDOVER_BYTES_MAX`]. It is empty if nothing was exported.
@@ -117,12 +115,10 @@ impl HandoverWriter {
     }
 
     pub(super) fn add_pull(&mut self, pull: &Pull) -> bool {
-        let requester =
-            pull.requester.as_deref().filter(|_| self.cluster_version.allows(Feature::PullRequesters));
         // Both records fit, or neither.
         self.record(PULL, |out| {
             put_pull(out, pull);
-            if let Some(requester) = requester {
+            if let Some(requester) = &pull.requester {
                 out.put_byte(REQUESTER);
                 put_requester(out, requester);
             }

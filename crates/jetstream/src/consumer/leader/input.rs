@@ -8,7 +8,6 @@ use super::ack::{Acknowledgement, Verb, acknowledge, is_filtered_out, terminate}
 use super::advisory::Delivery;
 use super::dead_letters::NO_DELIVERY;
 use super::pull::PullMessage;
-use crate::Feature;
 use crate::consumer::context::{Context, Loss};
 use crate::consumer::state::progress::Holder;
 use crate::consumer::subjects::AckTokens;
@@ -77,8 +76,7 @@ impl Leader {
                 let pending = working.state().pending.len();
                 terminate(working, ctx, delivery, reason, now);
                 let is_dropped = working.state().pending.len() < pending;
-                let may_count = ctx.outside.cluster_version().allows(Feature::TerminationCounts);
-                self.count(Loss::Terminated, usize::from(is_dropped && may_count));
+                self.count(Loss::Terminated, usize::from(is_dropped));
             }
             Verb::Unknown => {}
         }

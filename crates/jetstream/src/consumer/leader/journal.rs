@@ -14,7 +14,6 @@ use crate::consumer::context::Context;
 use crate::consumer::state::command::{Batch, Operation};
 use crate::consumer::state::committed::Committed;
 use crate::consumer::state::definition::Definition;
-use crate::consumer::state::exhausted::ACKED_AND_KEPT;
 use crate::consumer::state::progress::{Cause, Position};
 use crate::effect::{Effect, Send};
 
@@ -43,22 +42,6 @@ impl Journal {
     /// Adds an operation to this turn's command.
     pub(super) fn record(&mut self, operation: Operation, now: Timestamp) {
         self.batch.push(operation, now);
-    }
-
-    /// Records an operation that acknowledges a message, in a form that leaves it to the consumers that need it.
-    pub(super) fn record_ack(
-        &mut self,
-        ctx: &Context<'_>,
-        sequence: u64,
-        operation: Operation,
-        now: Timestamp,
-    ) {
-        if ctx.needed_by_others.is_some_and(|is_needed| is_needed(sequence)) {
-            self.record(Operation::Redelivered { sequence, position: 0, deliveries: ACKED_AND_KEPT }, now);
-            self.record(Operation::Exhausted { sequence }, now);
-        } else {
-            self.record(operation, now);
-        }
     }
 
     pub(super) fn record_given_up(&mut self, sequence: u64, cause: &Cause, now: Timestamp) {

@@ -316,7 +316,7 @@ impl Leader {
     /// Publishes the dead letters that are due.
     fn send_dead_letters(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
         if !self.working.definition().settings.dead_letters {
-            cancel_dead_letters(ctx, &mut self.working, now);
+            cancel_dead_letters(&mut self.working, now);
             self.dead_letters = None;
         } else if let Some(queue) = &mut self.dead_letters {
             queue.send_due(ctx, &mut self.working, &mut self.ack_subjects, now);

@@ -75,13 +75,13 @@ pub(crate) enum Operation {
     GivenUp { sequence: u64 },
     /// The dead letter of a message has been stored.
     DeadLettered { sequence: u64 },
-    /// The reported positions have passed messages that the consumer will not deliver. It needs peer protocol 3.
+    /// The reported positions have passed messages that the consumer will not deliver.
     Skipped { delivered: u64, ack_floor: u64 },
-    /// Later dead letters are signed. It needs `Feature::Replays`.
+    /// Later dead letters are signed.
     Sign(Signer),
-    /// Like `Postponed`, for a message that waits for its retry. It needs `Feature::RetryStates`.
+    /// Like `Postponed`, for a message that waits for its retry.
     Naked { sequence: u64, at: Timestamp },
-    /// The filter no longer matches a parked message. It needs `Feature::LargeBacklogs`.
+    /// The filter no longer matches a parked message.
     Unparked { sequence: u64 },
 }
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Deref;
 
-/// The delivery count of an exhausted message that is in fact acknowledged. Before cluster version 4, that is the only
-/// way to log an ack which leaves the message in a work queue.
+/// The delivery count of an exhausted message that is in fact acknowledged. Logs from before cluster version 4
+/// have it for an ack that leaves the message in a work queue.
 pub(crate) const ACKED_AND_KEPT: u32 = u32::MAX;
 
 /// The delivery counts by sequence. `None` without any, which keeps most consumers small.

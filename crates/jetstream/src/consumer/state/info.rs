@@ -51,7 +51,7 @@ pub(crate) fn describe(
         }),
         subjects_ack_pending: settings.limits_keys().then(|| SubjectsAckPending {
             held_back: held_back as u64,
-            is_blocked: held_back >= settings.held_back_max(ctx),
+            is_blocked: held_back >= settings.held_back_max(),
             ..SubjectsAckPending::default()
         }),
         ..ConsumerInfo::default()

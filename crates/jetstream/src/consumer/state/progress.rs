@@ -15,7 +15,7 @@ use super::sequence_set::SequenceSet;
 use super::sequences::Sequences;
 use crate::consumer::subjects::AckTokens;
 
-/// Checkpoints and backups list up to this many parked messages. More need `Feature::LargeBacklogs`.
+/// Checkpoints and backups list up to this many parked messages. More are saved as a compressed set.
 pub(crate) const PARKED_LISTED_MAX: usize = 1 << 17;
 /// A client's reason for a termination is truncated to this length.
 const REASON_BYTES_MAX: usize = 256;

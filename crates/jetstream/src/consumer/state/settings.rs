@@ -7,7 +7,6 @@ use api::jetstream::stream::Retention;
 use store::Timestamp;
 use store::stream::Filter;
 
-use crate::Feature;
 use crate::consumer::context::Context;
 use crate::waiting::{KEYED_BYTES, PARKED_BYTES};
 
@@ -94,10 +93,8 @@ impl Settings {
     }
 
     /// The most messages that may wait for their ordering key. A new leader reads a header from the message itself.
-    pub(crate) fn held_back_max(&self, ctx: &Context<'_>) -> usize {
-        let is_limited =
-            self.orders_by_header() || !ctx.outside.cluster_version().allows(Feature::LargeBacklogs);
-        if is_limited { KEYS_MAX } else { usize::MAX }
+    pub(crate) fn held_back_max(&self) -> usize {
+        if self.orders_by_header() { KEYS_MAX } else { usize::MAX }
     }
 
     /// The memory that a leader needs for so many parked messages, and for the keys of those and the pending ones.

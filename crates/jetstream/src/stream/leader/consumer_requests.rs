@@ -19,7 +19,6 @@ use store::Timestamp;
 use super::pending::PendingCommand;
 use super::proposer::Proposer;
 use super::watchers::{Plan, Watchers, check_listing};
-use crate::Feature;
 use crate::command::Command;
 use crate::consumer::Consumer;
 use crate::limits::{self, Limits};
@@ -111,7 +110,7 @@ impl<'a> NewConsumer<'a> {
         let last = match &self.from_start {
             Some(from_start) => {
                 proposer.propose_consumer_change(ctx, &create(from_start), None);
-                update_without_removal(ctx, id, &self.config)
+                Command::ConfigureConsumer { id, config: &self.config }
             }
             None => create(&self.config),
         };
@@ -142,7 +141,7 @@ fn update(
     let encoded = encode(&config)?;
     let command = match ctx.state.consumers.get(id) {
         Some(existing) if keeps_filters(existing.config(), &config) => {
-            update_without_removal(ctx, id, &encoded)
+            Command::ConfigureConsumer { id, config: &encoded }
         }
         _ => Command::UpdateConsumer { id, time: ctx.now(), config: &encoded },
     };
@@ -157,15 +156,6 @@ pub(super) fn keeps_filters(old: &ConsumerConfig, new: &ConsumerConfig) -> bool 
     new.is_empty() || !old.is_empty() && old.iter().all(|filter| new.contains(filter))
 }
 
-/// The command for an update that drops no filter, and so has no reason to search for messages to remove.
-fn update_without_removal<'a>(ctx: &Context<'_>, id: u64, config: &'a [u8]) -> Command<'a> {
-    if ctx.env.outside.cluster_version().allows(Feature::ConsumerSeek) {
-        Command::ConfigureConsumer { id, config }
-    } else {
-        Command::UpdateConsumer { id, time: ctx.now(), config }
-    }
-}
-
 /// Updates the consumers whose `num_replicas` the stream's configuration no longer allows.
 pub(super) fn align_replicas(ctx: &mut Context<'_>, proposer: &mut Proposer) {
     let (replicas, retention) = (ctx.state.replicas() as i64, ctx.state.config().retention);
@@ -176,7 +166,7 @@ pub(super) fn align_replicas(ctx: &mut Context<'_>, proposer: &mut Proposer) {
         Some((id, encode(&ConsumerConfig { num_replicas: replicas, ..(**config).clone() }).ok()?))
     });
     for (id, config) in Vec::from_iter(updates) {
-        let command = update_without_removal(ctx, id, &config);
+        let command = Command::ConfigureConsumer { id, config: &config };
         proposer.propose_consumer_change(ctx, &command, None);
     }
 }
@@ -214,10 +204,7 @@ pub(super) fn deletion(ctx: &Context<'_>, id: u64) -> Command<'static> {
             .is_some_and(|consumer| consumer.config().is_internal() && lags_behind_others(ctx, consumer)),
         retention => retention == Retention::Interest,
     };
-    match keeps_messages && ctx.env.outside.cluster_version().allows(Feature::ReaderCleanup) {
-        true => Command::DeleteReader { id },
-        false => Command::DeleteConsumer { id },
-    }
+    if keeps_messages { Command::DeleteReader { id } } else { Command::DeleteConsumer { id } }
 }
 
 /// Whether a work queue may keep a job only for this reader. If not, the jobs that no consumer needs are those that a
@@ -247,7 +234,7 @@ pub(super) fn pause(
     let level = metadata::consumer_level(&config);
     metadata::set_required_level(&mut config.metadata, level);
     let encoded = encode(&config)?;
-    let command = update_without_removal(ctx, id, &encoded);
+    let command = Command::ConfigureConsumer { id, config: &encoded };
     proposer.propose_consumer_states(ctx);
     proposer.propose(ctx, &command, PendingCommand::ConsumerPause(token, until));
     Ok(None)
@@ -282,8 +269,6 @@ pub(super) fn reset(
     // As on nats-server, only a reset within the stream gives up the messages before it.
     let is_beyond_end = sequence > proposer.pending.last_sequence() + 1;
     let command = if is_beyond_end && ctx.state.config().retention == Retention::Interest {
-        let feature = format!("a reset to {sequence}, beyond the end of an interest stream,");
-        ctx.env.outside.cluster_version().require(Feature::ConsumerSeek, &feature)?;
         Command::SeekConsumer { id, sequence }
     } else {
         Command::ResetConsumer { id, sequence }
@@ -330,10 +315,8 @@ fn admit_beside(
         server: &server_limits(outside.limits(), stream),
         limits: &account_limits(outside.limits()),
     };
-    let mut admission = admit(config, action, view, pedantic)?;
-    outside.cluster_version().check_consumer(config)?;
-    let (limits, Admission::Create(new) | Admission::Update(new)) = (outside.limits(), &mut admission);
-    outside.cluster_version().limit_consumer(new);
+    let admission = admit(config, action, view, pedantic)?;
+    let (limits, Admission::Create(new) | Admission::Update(new)) = (outside.limits(), &admission);
     let old = consumers.find(new.effective_name()).and_then(|id| consumers.get(id));
     limits.check_config(
         limits.account_usage.consumers().max(0) as usize,

@@ -17,7 +17,6 @@ use super::import_parts::ImportParts;
 use super::proposer::{Proposer, set_schedule_traits};
 use super::validate::{self, HEADER_BYTES_MAX, Timers, View};
 use super::watchers::check_listing;
-use crate::Feature;
 use crate::clock::timestamp;
 use crate::command::{Command, Store, Traits, is_storable_subject};
 use crate::headers::{Known, SCHEDULE_END};
@@ -160,10 +159,6 @@ fn validate_consumer(
         return Err(refused(format_args!("consumer {name:?} has an invalid name or position")));
     }
     if consumer.listed().next().is_some() {
-        ctx.env
-            .outside
-            .cluster_version()
-            .require(Feature::PendingImport, "the import of unacknowledged messages")?;
         check_listed(&consumer).map_err(|problem| refused(format_args!("consumer {name:?} {problem}")))?;
     }
     let (stream, consumers) = (ctx.state.config(), &ctx.state.consumers);

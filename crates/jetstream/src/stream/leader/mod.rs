@@ -310,7 +310,6 @@ impl Leader {
         if acks_remove && acks_end > acks_start && !self.has_waiting_input() {
             self.proposer.pending.note_removing_acks();
         }
-        self.sources.record_baselines(ctx, &mut self.proposer);
         self.sources.record_receipts(ctx, &mut self.proposer);
         let pending = &self.proposer.pending;
         // An unreplicated stream writes acks that free space at once: a waiting publish does not end the WAL's batch delay.
@@ -324,7 +323,7 @@ impl Leader {
 
     /// Proposes the positions of consumers with unlogged deliveries, and returns their clients and the fast batches.
     pub(super) fn export_handover(&mut self, ctx: &mut Context<'_>) -> Bytes {
-        let mut writer = HandoverWriter::new(ctx.now(), ctx.env.outside.cluster_version());
+        let mut writer = HandoverWriter::new(ctx.now());
         self.fast_batches.export(ctx, &mut writer);
         let (consumers, mut consumer_ctx) = ctx.consumers();
         consumers.export_handover(&mut consumer_ctx, &mut writer);

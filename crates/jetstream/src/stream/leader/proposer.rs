@@ -133,15 +133,17 @@ impl Proposer {
 
     /// Proposes the deliveries and acks that consumers have handled since the last call.
     pub(super) fn propose_consumer_states(&mut self, ctx: &mut Context<'_>) {
-        let is_stopped = ctx.health.stopped.is_some();
+        let (is_stopped, retention) = (ctx.health.stopped.is_some(), ctx.state.config().retention);
         let (consumers, consumer_ctx) = ctx.consumers();
         if is_stopped {
             return consumers.drop_commands();
         }
         let proposed = || self.pending.push(PendingCommand::Background);
         let (effects, mut losses) = (consumer_ctx.effects, Vec::new());
-        effects.awaited |= consumers
-            .take_commands(&mut effects.proposal, proposed, |id, loss, count| losses.push((id, loss, count)));
+        effects.awaited |=
+            consumers.take_commands(retention, &mut effects.proposal, proposed, |id, loss, count| {
+                losses.push((id, loss, count))
+            });
         losses.into_iter().for_each(|(id, loss, count)| self.tallies.count_loss(ctx, id, loss, count));
         self.tallies.count_unprocessed(ctx);
     }
@@ -194,7 +196,6 @@ impl Proposer {
         | Command::ResetConsumer { id, .. } = *command
             && ctx.state.config().retention == Retention::Interest
             && ctx.state.consumers.get(id).is_some_and(Consumer::has_dead_letters)
-            && ctx.env.outside.cluster_version().allows(Feature::UnneededRemoval)
         {
             self.propose(ctx, &Command::RemoveUnneeded, PendingCommand::Removal(None));
         }
@@ -245,9 +246,7 @@ impl Proposer {
     /// Notes a replayed dead letter in the entry that stores it.
     #[cold]
     fn propose_replayed(&mut self, ctx: &mut Context<'_>, headers: &[u8], sequence: u64) {
-        if ctx.env.outside.cluster_version().allows(Feature::Notes)
-            && let Some(changes) = &Notes::of_replay(headers, sequence).and_then(|notes| notes.encode())
-        {
+        if let Some(changes) = &Notes::of_replay(headers, sequence).and_then(|notes| notes.encode()) {
             self.propose(ctx, &Command::Note { changes }, PendingCommand::Background);
         }
     }
@@ -380,7 +379,7 @@ pub(super) fn acks_early(state: &ReplicatedState) -> bool {
     state.config().persist_mode == PersistMode::Async && !state.facts.replicated
 }
 
-/// Sets the traits that concern schedules and depend on the cluster version.
+/// Sets the traits that concern schedules.
 #[inline]
 pub(super) fn set_schedule_traits(ctx: &Context<'_>, store: &mut Store<'_>) {
     store.traits.cancels_schedule = cancels_schedule(ctx, store);
@@ -394,7 +393,6 @@ fn cancels_schedule(ctx: &Context<'_>, store: &Store<'_>) -> bool {
     ctx.state.config().allow_msg_schedules
         && !store.traits.schedule
         && header::find(store.headers, headers::SCHEDULER).is_none()
-        && ctx.env.outside.cluster_version().allows(Feature::ScheduleCancellation)
 }
 
 #[inline]

@@ -171,6 +171,7 @@ mod tests {
             group: 1,
             domain: domain.map(Into::into),
             created: Timestamp(0),
+            early_config_version: None,
         })
     }
 

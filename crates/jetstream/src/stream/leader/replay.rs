@@ -13,9 +13,8 @@ use super::pending::PendingCommand;
 use super::proposer::Proposer;
 use super::pub_ack::Ack;
 use super::validate::{self, Rejection, View};
-use crate::Feature;
 use crate::command::Command;
-use crate::consumer::{Admission, Author, Consumer, ReplayChange, check_filter, receipt};
+use crate::consumer::{Admission, Author, Consumer, ReplayChange, receipt};
 use crate::dead_letter::{DeadLetter, Refusal, Return, Target};
 use crate::headers::{Known, MESSAGE_ID};
 use crate::request::{Response, Token};
@@ -49,10 +48,7 @@ pub(super) fn take_back(
         let result = identify(ctx, id, letter).and_then(|(job, author)| match request.target {
             _ if is_done => Ok(()),
             Target::Stream { .. } if author == Author::Namesake => author.require_consumer(),
-            Target::Stream { first_lane, needs_consumer } => {
-                if needs_consumer {
-                    check_receives(id.and_then(|id| ctx.state.consumers.get(id)), &job)?;
-                }
+            Target::Stream { first_lane } => {
                 republish(ctx, proposer, id, as_publish(job, &replay_id, first_lane.wrapping_add(position)))
             }
             Target::Consumer { epoch } => {
@@ -69,7 +65,7 @@ pub(super) fn take_back(
             break;
         }
     }
-    propose(ctx, proposer, id, &admission.change)?;
+    propose(ctx, proposer, id, &admission.change);
     answer_after_commit(proposer, token, Response::Returned(results))
 }
 
@@ -83,21 +79,14 @@ pub(super) fn settle(
 ) -> Handled {
     let change =
         ReplayChange { settled: ids.iter().map(|id| receipt(id)).collect(), ..ReplayChange::default() };
-    propose(ctx, proposer, ctx.state.consumers.find(name), &change)?;
+    propose(ctx, proposer, ctx.state.consumers.find(name), &change);
     answer_after_commit(proposer, token, Response::Done)
 }
 
-fn propose(
-    ctx: &mut Context<'_>,
-    proposer: &mut Proposer,
-    id: Option<u64>,
-    change: &ReplayChange,
-) -> Result<(), api::ApiError> {
+fn propose(ctx: &mut Context<'_>, proposer: &mut Proposer, id: Option<u64>, change: &ReplayChange) {
     if let Some(id) = id.filter(|_| *change != ReplayChange::default()) {
-        ctx.env.outside.cluster_version().require(Feature::Replays, "a replay to one consumer")?;
         proposer.propose_consumer_change(ctx, &Command::Replay { id, change: &change.encode() }, None);
     }
-    Ok(())
 }
 
 fn answer_after_commit(proposer: &mut Proposer, token: Token, response: Response) -> Handled {
@@ -120,10 +109,6 @@ fn identify(
     let consumer = consumer.and_then(|id| consumers.get(id));
     let author = consumer.map_or(Author::Gone, |own| Author::of(&ctx, own.committed(), letter, &job));
     Ok((job, author))
-}
-
-fn check_receives(consumer: Option<&Consumer>, job: &Message) -> Result<(), Refusal> {
-    consumer.map_or_else(|| Author::Gone.require_consumer(), |own| check_filter(own.committed(), job))
 }
 
 /// Leaves out the `Nats-` headers, which would instruct the stream.

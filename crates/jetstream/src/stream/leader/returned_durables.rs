@@ -12,7 +12,6 @@ use super::consumer_requests::{NewConsumer, admit_consumer, admit_replacement, k
 use super::pending::PendingCommand;
 use super::proposer::Proposer;
 use super::watchers::plan_at_once;
-use crate::Feature;
 use crate::command::{Command, encode_consumer};
 use crate::consumer::{Consumer, Identity, Leader};
 use crate::request::Token;
@@ -98,7 +97,6 @@ fn propose_creation(
     identity: Option<Identity>,
     token: Option<Token>,
 ) {
-    let identity = identity.filter(|_| ctx.env.outside.cluster_version().allows(Feature::Replays));
     let now = ctx.now();
     let created = identity.map_or(now, |own| own.created());
     new.propose(ctx, proposer, id, created, token);

@@ -17,7 +17,6 @@ use super::pending::PendingCommand;
 use super::proposer::Proposer;
 use super::pub_ack::Ack;
 use super::validate::{self, Rejection};
-use crate::Feature;
 use crate::command::{Command, Store};
 use crate::consumer::LEADERSHIP_CHANGE;
 use crate::effect::{Effect, Send};
@@ -37,7 +36,6 @@ pub(super) struct Sources {
     list: Vec<Source>,
     ids: SourceIds,
     backlog: Queue<Taken>,
-    unrecorded: Baselines,
     /// The stream is being imported, so its sources may have copied messages that it no longer has.
     is_imported: bool,
     /// The proposed updates. A message behind one would not count for a source that it removes, and be copied twice.
@@ -52,7 +50,6 @@ impl Sources {
             list: Vec::new(),
             ids,
             backlog: Queue::default(),
-            unrecorded: Baselines::new(),
             is_imported: false,
             updates: 0,
             unlogged: BTreeSet::new(),
@@ -73,8 +70,8 @@ impl Sources {
                         && !receipts.contains_key(*index)
                 },
             );
-        self.unrecorded.extend(restored.map(|index| (index.into(), Baseline::default())));
-        self.record_baselines(ctx, proposer);
+        let baselines = restored.map(|index| (index.into(), Baseline::default())).collect();
+        record_baselines(ctx, proposer, &baselines);
         self.updates += 1;
     }
 
@@ -89,13 +86,12 @@ impl Sources {
         if self.is_imported {
             return;
         }
-        // A restore records the baselines of its sources only at a version that has them.
         let may_have_copied =
-            was_imported || !ctx.env.outside.cluster_version().allows(Feature::SourceStarts);
+            was_imported || ctx.state.facts.identity.predates_baselines(ctx.state.config_version);
         let assumed = if may_have_copied { ctx.state.store.state().into() } else { Baseline::default() };
         let config = ctx.state.facts.config.clone();
         let mirror = config.mirror.iter().map(|mirror| (Kind::Mirror, mirror));
-        let mut old = std::mem::take(&mut self.list);
+        let (mut old, mut unrecorded) = (std::mem::take(&mut self.list), Baselines::new());
         for (kind, config) in mirror.chain(config.sources.iter().map(|source| (Kind::Source, source))) {
             let index = index_name(config);
             if let Some(at) = old.iter().position(|source| source.kind() == kind && source.index() == index) {
@@ -110,7 +106,7 @@ impl Sources {
             let recorded = ctx.state.positions.baselines().get(&*index);
             let baseline = recorded.unwrap_or(&assumed).clone();
             if recorded.is_none() && position.as_ref().is_some_and(|position| position.sequence == 0) {
-                self.unrecorded.insert(index.into(), baseline.clone());
+                unrecorded.insert(index.into(), baseline.clone());
             }
             let ctx = &mut source_context(ctx, proposer);
             self.list.push(Source::new(
@@ -123,28 +119,13 @@ impl Sources {
             ));
         }
         self.remove(ctx, proposer, old);
-        self.record_baselines(ctx, proposer);
-    }
-
-    /// Logs where the sources without a position begin, once the cluster version allows it.
-    #[inline]
-    pub(super) fn record_baselines(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer) {
-        if !self.unrecorded.is_empty()
-            && ctx.env.outside.cluster_version().allows(Feature::SourceStarts)
-            && let Ok(baselines) = serde_json::to_vec(&std::mem::take(&mut self.unrecorded))
-        {
-            let command = Command::StartSources { baselines: &baselines };
-            proposer.propose(ctx, &command, PendingCommand::Background);
-        }
+        record_baselines(ctx, proposer, &unrecorded);
     }
 
     /// Logs the receipts of this turn's messages, in the same entry as the last of them.
     #[inline]
     pub(super) fn record_receipts(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer) {
-        if self.unlogged.is_empty()
-            || !ctx.env.outside.cluster_version().allows(Feature::Receipts)
-            || ctx.health.unwritable().is_some()
-        {
+        if self.unlogged.is_empty() || ctx.health.unwritable().is_some() {
             return;
         }
         let ids = std::mem::take(&mut self.unlogged);
@@ -173,7 +154,6 @@ impl Sources {
             self.list.iter().filter_map(|source| source.lasting_consumer(&ctx.state.facts)).collect();
         for source in removed {
             self.discard_backlog(source.id(), 0);
-            self.unrecorded.remove(source.index());
             self.unlogged.remove(&source.id());
             source.remove(&mut source_context(ctx, proposer), &in_use);
         }
@@ -233,8 +213,7 @@ impl Sources {
 
     /// Logs the history from which a source is about to take a message, if that has changed.
     fn record_lineage(&mut self, ctx: &mut Context<'_>, proposer: &mut Proposer, id: u32) {
-        if ctx.env.outside.cluster_version().allows(Feature::Histories)
-            && let Some(source) = self.find(id)
+        if let Some(source) = self.find(id)
             && let Some(lineage) = source.take_unrecorded()
             && let Ok(origin) = serde_json::to_vec(&(source.index(), lineage))
         {
@@ -373,4 +352,13 @@ fn source_context<'a>(ctx: &'a mut Context<'_>, proposer: &Proposer) -> source::
 
 fn size(message: &Taken) -> usize {
     message.subject.len() + message.headers.len() + message.payload.len()
+}
+
+/// Logs where these sources begin while they have no position.
+fn record_baselines(ctx: &mut Context<'_>, proposer: &mut Proposer, baselines: &Baselines) {
+    if !baselines.is_empty()
+        && let Ok(baselines) = serde_json::to_vec(baselines)
+    {
+        proposer.propose(ctx, &Command::StartSources { baselines: &baselines }, PendingCommand::Background);
+    }
 }

@@ -7,7 +7,6 @@ use api::jetstream::health::Tally;
 use bytes::Bytes;
 use store::Timestamp;
 
-use crate::Feature;
 use crate::clock::api_time;
 use crate::consumer::Loss;
 use crate::stream::context::Context;
@@ -46,9 +45,7 @@ impl Tallies {
         let (own, committed) = (&ctx.state.unprocessed, &ctx.state.notes);
         let now = [own.removed, own.unwanted, own.letter_subjects.len() as u64];
         let [removed, unwanted, subjects] = self.seen.replace(now).unwrap_or([now[0], now[1], 0]);
-        if [removed, unwanted, subjects] == now
-            || !ctx.env.outside.cluster_version().allows(Feature::UnprocessedCounts)
-        {
+        if [removed, unwanted, subjects] == now {
             return;
         }
         if own.removed > removed {
@@ -88,9 +85,7 @@ impl Tallies {
         });
         // Rejections must not use up the space that deletions need.
         let is_full = ctx.limits().server_usage.is_disk_full.load(std::sync::atomic::Ordering::Relaxed);
-        let may_log = ctx.env.outside.cluster_version().allows(Feature::Notes)
-            && ctx.health.unwritable().is_none()
-            && !is_full;
+        let may_log = ctx.health.unwritable().is_none() && !is_full;
         self.due = (!may_log).then(|| ctx.now().saturating_add(LOG_WITHIN));
         may_log.then(|| self.changed.encode()).flatten()
     }

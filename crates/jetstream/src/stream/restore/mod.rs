@@ -159,12 +159,10 @@ impl Restore {
         }
         self.finish_consumers(outside)?;
         self.finish_sources();
-        if outside.cluster_version().allows(Feature::Histories) {
-            self.stream.state.positions.add_baselines(std::mem::take(&mut self.extras.baselines));
-            let restored = self.stream.state();
-            self.stream.state.positions.assume_baseline(&restored.into());
-            self.finish_lineages();
-        }
+        self.stream.state.positions.add_baselines(std::mem::take(&mut self.extras.baselines));
+        let restored = self.stream.state();
+        self.stream.state.positions.assume_baseline(&restored.into());
+        self.finish_lineages();
         self.stream.state.read_ids()?;
         self.stream.state.read_last_id()?;
         self.stream.state.set_first_sequence();
@@ -343,7 +341,6 @@ impl Restore {
         let range = (self.stream.state.store.state().first_sequence, self.state.last_seq);
         let mut consumer = Consumer::from_document(config, state, range, outside.now())
             .map_err(|error: DocumentError| failed("failed to set the state of", &error))?;
-        consumer.fit_to(outside.cluster_version()).map_err(RestoreError::Refused)?;
         consumer.restore_parked();
         let id = self.stream.state.consumers.next_id();
         consumer.open_letters().for_each(|sequence| self.held.entry(sequence).or_default().push(id));
@@ -419,7 +416,7 @@ impl Restore {
             stream.state.store.skip_to(sequence, timestamp)?;
         } else {
             stream.state.store.append(Append { sequence, timestamp, subject, headers, payload, expiry })?;
-            note_replay(stream, outside, headers, sequence);
+            note_replay(stream, headers, sequence);
             for id in holders {
                 stream.state.dead_letters.hold(&*stream.state.store, &stream.state.rules, id, sequence)?;
             }
@@ -471,10 +468,8 @@ impl Restore {
 }
 
 /// A backup has no notes, but a replayed dead letter shows its own.
-fn note_replay(stream: &mut Stream, outside: &dyn Outside, headers: &[u8], sequence: u64) {
-    if let Some(notes) = Notes::of_replay(headers, sequence)
-        && outside.cluster_version().allows(Feature::Notes)
-    {
+fn note_replay(stream: &mut Stream, headers: &[u8], sequence: u64) {
+    if let Some(notes) = Notes::of_replay(headers, sequence) {
         stream.state.notes.merge(notes, &stream.state.consumers);
     }
 }

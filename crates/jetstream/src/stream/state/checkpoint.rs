@@ -17,7 +17,6 @@ use crate::consumer::Consumer;
 use crate::facts::Identity;
 use crate::headers::Known;
 use crate::stream::item::{CONSUMER_PREFIX, Change, IDS_PREFIX, Item, SCHEDULES_PREFIX};
-use crate::version::ClusterVersion;
 
 const METADATA_VERSION: u8 = 1;
 
@@ -244,11 +243,7 @@ impl ReplicatedState {
     }
 
     /// Starts a checkpoint with `changes` and the items that changed since the last one.
-    pub(crate) fn checkpoint(
-        &mut self,
-        mut changes: Vec<Change>,
-        supported: ClusterVersion,
-    ) -> Result<CheckpointJob, StoreError> {
+    pub(crate) fn checkpoint(&mut self, mut changes: Vec<Change>) -> Result<CheckpointJob, StoreError> {
         if self.checkpoints.unsaved >= Unsaved::Metadata {
             changes.extend(self.encode_config().map(|config| (Item::Config, Some(config))));
             changes.push((Item::Metadata, Some(self.encode_metadata())));
@@ -275,8 +270,6 @@ impl ReplicatedState {
         }
         let runs = self.dedupe.changes(self.store.state().last_sequence);
         changes.extend(runs.into_iter().map(|(last, run)| (Item::Ids(last), run)));
-        let written = changes.iter().filter(|(_, value)| value.is_some());
-        written.for_each(|(item, _)| supported.debug_assert_allows(item.feature()));
         let changes = changes.into_iter().map(|(item, value)| (item.name(), value)).collect();
         let job = self.store.begin_checkpoint(self.applied, changes)?;
         self.history.note_content();

@@ -16,8 +16,6 @@ use store::stream::work::{self, Work};
 use store::stream::{ColdRead, Filter, Removed};
 use subject::{Sublist, Visitor};
 
-use super::retention::QueueRemoval;
-use crate::Feature;
 use crate::command::{encode_consumer, encode_queue_consumer};
 use crate::consumer::{
     Applied, Budget, CommandError, Consumer, Context, Handover, HandoverWriter, Leader, Loss, RemoveReason,
@@ -58,8 +56,6 @@ pub(crate) struct Consumers {
     /// The consumers serve clients. It affects advisories and deliveries, never committed state.
     is_leading: bool,
     uncharged: Vec<u64>,
-    /// The rule under which the leader proposes acks.
-    removal: QueueRemoval,
     filtered: Sublist<u64>,
     /// Consumers that are not in the trie.
     unindexed: BTreeSet<u64>,
@@ -258,48 +254,14 @@ impl Consumers {
         f: impl FnOnce(&mut Consumer, &mut Context<'_>) -> R,
     ) -> Option<R> {
         work::count(Work::Entry);
-        let is_queue = self.is_leading && ctx.facts.config.retention == Retention::WorkQueue;
-        if is_queue && ctx.outside.cluster_version().allows(Feature::LastAckRemoval) {
-            self.removal = QueueRemoval::LastAck;
-        }
-        let run = |consumer: &mut Consumer, ctx: &mut Context<'_>| {
-            (f(consumer, ctx), consumer.leader().is_some_and(Leader::is_ready))
-        };
-        let (result, is_ready) = if is_queue && self.removal == QueueRemoval::FirstAck && self.len() > 1 {
-            self.call_beside_others(ctx, id, run)?
-        } else {
-            run(&mut self.slots.get_mut(&id)?.consumer, ctx)
-        };
+        let consumer = &mut self.slots.get_mut(&id)?.consumer;
+        let (result, is_ready) = (f(consumer, ctx), consumer.leader().is_some_and(Leader::is_ready));
         self.touched.insert(id);
         if is_ready {
             self.ready.insert(id);
         }
         self.arm(id);
         self.note_waiting(id);
-        Some(result)
-    }
-
-    /// Calls a consumer with `Context::needed_by_others` set.
-    fn call_beside_others<R>(
-        &mut self,
-        ctx: &mut Context<'_>,
-        id: u64,
-        f: impl FnOnce(&mut Consumer, &mut Context<'_>) -> R,
-    ) -> Option<R> {
-        let (mut slot, store, facts) = (self.slots.remove(&id)?, ctx.store, ctx.facts);
-        let is_needed = |sequence| match store.subject_of(sequence) {
-            Ok(Some(subject)) => {
-                let mut others = self.wanting(&subject).into_iter().filter_map(|other| self.get(other));
-                others.any(|other| other.will_need(sequence))
-            }
-            Ok(None) => false,
-            Err(_) => true,
-        };
-        let (outside, effects) = (&mut *ctx.outside, &mut *ctx.effects);
-        let mut ctx =
-            Context { outside, effects, store, proposed: &[], facts, needed_by_others: Some(&is_needed) };
-        let result = f(&mut slot.consumer, &mut ctx);
-        self.slots.insert(id, slot);
         Some(result)
     }
 
@@ -657,6 +619,7 @@ impl Consumers {
     /// Returns true if a client waits for a command to commit.
     pub(crate) fn take_commands(
         &mut self,
+        retention: Retention,
         out: &mut BytesMut,
         mut proposed: impl FnMut(),
         mut lost: impl FnMut(u64, Loss, u64),
@@ -665,9 +628,9 @@ impl Consumers {
         while let Some(id) = self.touched.pop_first() {
             let Some(slot) = self.slots.get_mut(&id) else { continue };
             let write = |out: &mut BytesMut| slot.consumer.on_leader(|leader| leader.take_command(out));
-            let is_written = match self.removal {
-                QueueRemoval::FirstAck => encode_consumer(id, out, write),
-                QueueRemoval::LastAck => encode_queue_consumer(id, out, write),
+            let is_written = match retention {
+                Retention::WorkQueue => encode_queue_consumer(id, out, write),
+                Retention::Limits | Retention::Interest => encode_consumer(id, out, write),
             };
             if is_written {
                 proposed();

@@ -177,14 +177,7 @@ impl ReplicatedState {
         let (outside, effects) = (&mut *env.outside, &mut *env.effects);
         (
             &mut self.consumers,
-            consumer::Context {
-                outside,
-                effects,
-                store: &*self.store,
-                facts: &self.facts,
-                proposed: &[],
-                needed_by_others: None,
-            },
+            consumer::Context { outside, effects, store: &*self.store, facts: &self.facts, proposed: &[] },
         )
     }
 }

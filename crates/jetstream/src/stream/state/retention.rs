@@ -15,10 +15,9 @@ use super::{Env, ReplicatedState, Unsaved};
 use crate::consumer::{Applied, RemoveReason};
 
 /// The ack that removes a message from a work queue, where mirrors and sources share it with a worker.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum QueueRemoval {
-    /// The rule before cluster version 4.
-    #[default]
+    /// The rule of logs from before cluster version 4.
     FirstAck,
     LastAck,
 }

@@ -5,7 +5,7 @@
 //! it is applied.
 //!
 //! Checkpoints hold the schedules in *pages*, each for a range of sequences, and write only those that have changed.
-//! Before [`Feature::SchedulePages`](crate::Feature::SchedulePages), and in snapshots, one item holds them all.
+//! In snapshots, and in checkpoints from before cluster version 5, one item holds them all.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -42,7 +42,6 @@ pub(crate) struct Schedules {
     /// The length of all subjects.
     subject_bytes: usize,
     saved: Saved,
-    allows_pages: bool,
 }
 
 /// The form of the schedules in the last checkpoint, and what it lacks.
@@ -210,18 +209,12 @@ impl Schedules {
         true
     }
 
-    /// Lets checkpoints write pages, which earlier releases do not read.
-    #[inline]
-    pub(crate) fn allow_pages(&mut self) {
-        self.allows_pages = true;
-    }
-
     /// The checkpoint items that have changed since the last call.
     pub(super) fn changes(&mut self) -> Vec<Change> {
         let pages = match &mut self.saved {
             Saved::Whole => BTreeSet::new(),
             Saved::Pages(changed) => std::mem::take(changed),
-            Saved::Outdated if self.allows_pages && !self.pages.is_empty() => {
+            Saved::Outdated if !self.pages.is_empty() => {
                 self.saved = Saved::Pages(BTreeSet::new());
                 self.pages.keys().copied().collect()
             }
@@ -318,14 +311,12 @@ mod tests {
     }
 
     #[test]
-    fn the_item_of_cluster_version_4_is_read_and_written_until_pages_are_allowed() {
+    fn the_item_of_cluster_version_4_is_read_and_replaced_by_pages() {
         let item = Bytes::from_static(b"\x81\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x03\0\0\0s.1");
         let old = Items::from([("schedules".into(), item)]);
-        let (mut schedules, mut items) = (restore(&old), old.clone());
+        let (mut schedules, mut items) = (restore(&old), old);
         assert_eq!(save(&mut schedules, &mut items), 0);
         put(&mut schedules, 1, 129);
-        assert_eq!((save(&mut schedules, &mut items), &items), (1, &old));
-        schedules.allow_pages();
         put(&mut schedules, 2, 300);
         save(&mut schedules, &mut items);
         let names = Vec::from_iter(items.keys().map(|name| &**name));
@@ -336,7 +327,6 @@ mod tests {
     #[test]
     fn a_checkpoint_writes_the_changed_pages_also_after_a_restart() {
         let (mut schedules, mut items) = (Schedules::default(), Items::new());
-        schedules.allow_pages();
         (1..1000).for_each(|number| put(&mut schedules, number, number));
         save(&mut schedules, &mut items);
         let mut schedules = restore(&items);
@@ -356,7 +346,6 @@ mod tests {
         let (mut schedules, mut items) = (Schedules::default(), Items::new());
         put(&mut schedules, 1, 1);
         let whole = schedules.encode();
-        schedules.allow_pages();
         put(&mut schedules, 1, 200);
         save(&mut schedules, &mut items);
         for leftover in [Item::Schedules, Item::SchedulePage(0)] {

@@ -25,7 +25,6 @@ pub use wire::Malformed;
 use super::Stream;
 use super::item::{Change, Item};
 use super::state::OpenError;
-use crate::version::{ClusterVersion, Feature};
 
 const ITEM_VERSION: u8 = 1;
 /// A replica remembers the sequences of this many erasures.
@@ -106,11 +105,11 @@ impl Transfer {
         result
     }
 
-    pub(super) fn count_erasure(&mut self, sequence: u64, version: ClusterVersion) {
+    pub(super) fn count_erasure(&mut self, sequence: u64) {
         if self.erased.len() == ERASED_MAX {
             self.erased.pop_front();
         }
-        self.erased.extend(version.allows(Feature::ErasureLists).then_some(sequence));
+        self.erased.push_back(sequence);
         self.erasures += 1;
         self.is_dirty = true;
     }

@@ -9,7 +9,6 @@ use api::jetstream::stream::Retention;
 use bytes::Bytes;
 use jetstream::consumer::{AckSubject, Consumer, RemoveReason};
 use jetstream::outside::Outside;
-use jetstream::{ClusterVersion, Feature};
 use store::stream::StreamStore;
 
 use crate::consumer::harness::{Entry, Harness, World};
@@ -170,18 +169,6 @@ fn a_burst_of_any_size_holds_up_no_other_key_and_its_checkpoint_stays_small() {
         queue.0.advance(Duration::from_secs(1000));
         assert!(queue.fetch(10).iter().any(|job| job.sequence == BURST as u64));
     }
-}
-
-#[test]
-fn before_its_cluster_version_a_hot_ordering_key_still_blocks_and_the_old_format_is_written() {
-    let mut queue = Queue::new(&ordered(), &[]);
-    queue.0.world.limits().cluster_version.set(ClusterVersion(Feature::LargeBacklogs.since().0 - 1));
-    queue.publish("a", 70_000);
-    queue.publish("b", 1);
-    let jobs = queue.fetch(2);
-    queue.answer(&jobs, "-NAK 1h");
-    assert_eq!((jobs.len(), queue.0.replica.state()[0]), (1, 1));
-    assert!(queue.0.with(|consumer, ctx| consumer.info(ctx)).subjects_ack_pending.unwrap().is_blocked);
 }
 
 #[test]

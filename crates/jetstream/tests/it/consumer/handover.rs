@@ -9,7 +9,6 @@ use jetstream::consumer::{
     HANDOVER_BYTES_MAX, Handover, HandoverError, HandoverWriter, RemoveReason, cancel_handover,
 };
 use jetstream::effect::{Effect, Effects};
-use jetstream::{ClusterVersion, Outside};
 use serde_json::{Value, json};
 use store::Timestamp;
 
@@ -54,7 +53,7 @@ impl Group {
 
     /// Exports and steps down, as the engine does.
     fn export(&mut self) -> Bytes {
-        let mut writer = HandoverWriter::new(self.leader.world.now, self.leader.world.cluster_version());
+        let mut writer = HandoverWriter::new(self.leader.world.now);
         self.leader.with(|consumer, ctx| consumer.export(ctx, ID, &mut writer));
         let mut command = BytesMut::new();
         if self.leader.replica.consumer.on_leader(|leader| leader.take_command(&mut command)) {
@@ -330,20 +329,18 @@ fn an_imported_pull_ends_once_its_subscription_has_come_and_gone() {
 }
 
 #[test]
-fn a_handover_names_a_requester_only_after_an_import_and_a_finalization() {
-    let export = |version, reply: &str, headers: &str| {
+fn a_handover_names_a_requester_only_after_an_import() {
+    let export = |reply: &str, headers: &str| {
         let mut group = Group::new(json!({}));
-        group.leader.world.limits().cluster_version.set(ClusterVersion(version));
         set_subscribed(&mut group, true);
         group.leader.pull_with(reply, headers, "1");
         group.export()
     };
-    let plain = export(4, "_R_.a", "");
-    assert_eq!(export(4, "_R_.a", IMPORTED), plain);
-    assert_eq!(export(5, "_R_.a", IMPORTED), [&plain[..], b"\x07\x01B\x05inbox\x01"].concat());
-    assert_eq!(export(5, "_R_.a", &IMPORTED.replace("inbox", "")), plain);
+    let plain = export("_R_.a", "");
+    assert_eq!(export("_R_.a", IMPORTED), [&plain[..], b"\x07\x01B\x05inbox\x01"].concat());
+    assert_eq!(export("_R_.a", &IMPORTED.replace("inbox", "")), plain);
     // Without an import, the header is the client's own.
-    assert_eq!(export(5, "a", IMPORTED), export(5, "a", ""));
+    assert_eq!(export("a", IMPORTED), export("a", ""));
 }
 
 /// Consumer 7 with a pin, one pull request and one queued redelivery. Servers of different releases exchange this.

@@ -95,8 +95,14 @@ pub(crate) struct Replica {
 }
 
 pub(crate) fn facts(retention: Retention) -> StreamFacts {
-    let identity =
-        Identity { account: "A".into(), name: "S".into(), group: 1, domain: None, created: Timestamp(START) };
+    let identity = Identity {
+        account: "A".into(),
+        name: "S".into(),
+        group: 1,
+        domain: None,
+        created: Timestamp(START),
+        early_config_version: None,
+    };
     StreamFacts::new(identity, Arc::new(StreamConfig { retention, ..StreamConfig::default() }))
 }
 
@@ -141,8 +147,7 @@ impl Replica {
         call: impl FnOnce(&mut Consumer, &mut Context<'_>) -> T,
     ) -> T {
         let Self { store, facts, consumer, effects, .. } = self;
-        let mut ctx =
-            Context { outside: world, effects, store, facts, proposed: &[], needed_by_others: None };
+        let mut ctx = Context { outside: world, effects, store, facts, proposed: &[] };
         call(consumer, &mut ctx)
     }
 

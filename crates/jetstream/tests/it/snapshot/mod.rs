@@ -72,8 +72,14 @@ fn config() -> StreamConfig {
 }
 
 fn restore(config: StreamConfig) -> Restore {
-    let identity =
-        Identity { account: "A".into(), name: "R".into(), group: 20, domain: None, created: Timestamp(1) };
+    let identity = Identity {
+        account: "A".into(),
+        name: "R".into(),
+        group: 20,
+        domain: None,
+        created: Timestamp(1),
+        early_config_version: None,
+    };
     let stream = Stream::new(identity, config, Box::new(MemoryStore::new()), Recovered::default()).unwrap();
     Restore::new(stream, 1 << 20)
 }

@@ -435,15 +435,13 @@ fn messages_that_the_origin_sent_before_its_answer_are_not_skipped() {
 }
 
 #[test]
-fn a_mirror_records_the_lineage_of_its_origin_only_at_cluster_version_4() {
+fn a_mirror_records_the_lineage_of_its_origin() {
     let mut net = with_origin(2);
-    net.limits().cluster_version.set(jetstream::ClusterVersion(3));
     net.create(r#"{"name":"M","mirror":{"name":"O"}}"#);
     net.pass(SECOND);
     let has_recorded =
         |net: &Network| jetstream::stream::backup::extras(net.stream("M")) != Default::default();
-    assert_eq!((net.bodies("M").len(), has_recorded(&net)), (2, false));
-    net.limits().cluster_version.set(jetstream::ClusterVersion(4));
+    assert_eq!((net.bodies("M").len(), has_recorded(&net)), (2, true));
     net.publish("O", "o.3", &[], "m3");
     net.restart("M");
     assert_eq!((net.bodies("M").len(), has_recorded(&net)), (3, true));
@@ -516,15 +514,11 @@ fn a_source_without_messages_keeps_its_start_through_a_restart_and_a_restore() {
 }
 
 #[test]
-fn the_start_of_a_source_is_recorded_only_at_cluster_version_4_and_while_it_is_configured() {
+fn the_start_of_a_source_is_recorded_only_while_it_is_configured() {
     let mut net = Network::new(1);
     let has_recorded =
         |net: &Network| jetstream::stream::backup::extras(net.stream("S")) != Default::default();
-    net.limits().cluster_version.set(jetstream::ClusterVersion(3));
     net.create(r#"{"name":"S","subjects":["s"],"sources":[{"name":"O"}]}"#);
-    assert!(!has_recorded(&net));
-    net.limits().cluster_version.set(jetstream::ClusterVersion(4));
-    net.pass(60 * SECOND);
     assert!(has_recorded(&net));
     net.update(r#"{"name":"S","subjects":["s"]}"#);
     assert!(!has_recorded(&net));

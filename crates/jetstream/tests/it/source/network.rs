@@ -103,8 +103,14 @@ pub(crate) struct Network {
 }
 
 fn open(config: &StreamConfig, created: Timestamp) -> Stream {
-    let identity =
-        Identity { account: "$G".into(), name: config.name.as_str().into(), group: 7, domain: None, created };
+    let identity = Identity {
+        account: "$G".into(),
+        name: config.name.as_str().into(),
+        group: 7,
+        domain: None,
+        created,
+        early_config_version: None,
+    };
     Stream::new(identity, config.clone(), Box::new(MemoryStore::new()), Recovered::default()).expect("stream")
 }
 

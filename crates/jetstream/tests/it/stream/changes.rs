@@ -81,20 +81,17 @@ fn a_log_with_a_message_below_the_first_sequence_is_replayed() {
 }
 
 #[test]
-fn a_plain_message_cancels_a_schedule_for_good_unless_a_peer_would_not_follow() {
+fn a_plain_message_cancels_a_schedule_for_good() {
     for pattern in ["@at 2026-01-01T00:00:03Z", "@every 3s"] {
-        for has_old_peer in [false, true] {
-            let mut bench = Bench::with(r#""allow_msg_schedules":true,"allow_rollup_hdrs":true"#);
-            bench.world.has_old_peer = has_old_peer;
-            let headers = block(&[&format!("Nats-Schedule: {pattern}"), "Nats-Schedule-Target: s.out"]);
-            bench.publish("s.plan", headers, Bytes::new(), None);
-            bench.publish("s.plan", Bytes::new(), Bytes::new(), None);
-            bench.request(Request::DeleteMessage { sequence: 2, erase: false });
-            bench.settle();
-            bench.restart();
-            bench.pass(5_000_000_000);
-            assert_eq!(bench.stream.store().subject_state(b"s.out").is_some(), has_old_peer, "{pattern}");
-        }
+        let mut bench = Bench::with(r#""allow_msg_schedules":true,"allow_rollup_hdrs":true"#);
+        let headers = block(&[&format!("Nats-Schedule: {pattern}"), "Nats-Schedule-Target: s.out"]);
+        bench.publish("s.plan", headers, Bytes::new(), None);
+        bench.publish("s.plan", Bytes::new(), Bytes::new(), None);
+        bench.request(Request::DeleteMessage { sequence: 2, erase: false });
+        bench.settle();
+        bench.restart();
+        bench.pass(5_000_000_000);
+        assert!(bench.stream.store().subject_state(b"s.out").is_none(), "{pattern}");
     }
 }
 

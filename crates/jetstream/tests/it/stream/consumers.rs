@@ -241,14 +241,11 @@ fn a_waiting_pull_survives_a_handover_unless_the_importer_does_not_lead() {
 #[test]
 fn a_message_held_under_an_earlier_filter_goes_with_its_consumer() {
     let consumer = || "c".into();
-    for (request, has_old_peer) in [
-        (Request::DeleteConsumer { consumer: consumer() }, false),
-        (Request::ResetConsumer { consumer: consumer(), sequence: 0 }, false),
-        // An older server could not apply the removal, so the message stays.
-        (Request::DeleteConsumer { consumer: consumer() }, true),
+    for request in [
+        Request::DeleteConsumer { consumer: consumer() },
+        Request::ResetConsumer { consumer: consumer(), sequence: 0 },
     ] {
         let mut bench = Bench::with(r#""retention":"interest""#);
-        bench.world.has_old_peer = has_old_peer;
         let config = |filter| {
             format!(
                 r#"{{"durable_name":"c","ack_policy":"explicit","dead_letter_subject":"dead","filter_subject":"{filter}"}}"#
@@ -270,7 +267,7 @@ fn a_message_held_under_an_earlier_filter_goes_with_its_consumer() {
         bench.settle();
         bench.commit();
         bench.settle();
-        assert_eq!(bench.stream.state().messages, u64::from(has_old_peer));
+        assert_eq!(bench.stream.state().messages, 0);
         assert_eq!(bench.replayed().digest(), bench.stream.digest());
     }
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use api::jetstream::stream::StreamConfig;
 use bytes::Bytes;
-use jetstream::ClusterVersion;
 use jetstream::consumer::{AckSubject, Acknowledgement, Budget};
 use jetstream::effect::{Effect, Effects};
 use jetstream::facts::Identity;
@@ -26,7 +25,6 @@ pub(crate) struct World {
     pub(crate) now: i64,
     pub(crate) interest: BTreeSet<Vec<u8>>,
     pub(crate) is_congested: bool,
-    pub(crate) has_old_peer: bool,
     pub(crate) random: u64,
     pub(crate) limits: Limits,
 }
@@ -34,14 +32,7 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new() -> Self {
         let interest = BTreeSet::from([b"p".to_vec()]);
-        Self {
-            now: START,
-            interest,
-            is_congested: false,
-            has_old_peer: false,
-            random: 1,
-            limits: Limits::default(),
-        }
+        Self { now: START, interest, is_congested: false, random: 1, limits: Limits::default() }
     }
 }
 
@@ -60,10 +51,6 @@ impl Outside for World {
 
     fn is_congested(&self, _subject: &[u8]) -> bool {
         self.is_congested
-    }
-
-    fn cluster_version(&self) -> ClusterVersion {
-        if self.has_old_peer { ClusterVersion(2) } else { self.limits.cluster_version.get() }
     }
 
     fn random(&mut self) -> u64 {
@@ -109,6 +96,7 @@ pub(crate) fn open(disk: &FaultDisk, config: &StreamConfig) -> Stream {
         group: 7,
         domain: None,
         created: Timestamp(START),
+        early_config_version: None,
     };
     Stream::new(identity, config.clone(), Box::new(store), recovered).expect("stream")
 }

@@ -2,11 +2,11 @@
 
 use api::jetstream::consumer::ConsumerAction;
 use bytes::Bytes;
+use jetstream::Request;
 use jetstream::command::{Command, commands};
 use jetstream::effect::Effect;
 use jetstream::request::{HealthDetail, Response};
 use jetstream::stream::Incoming;
-use jetstream::{ClusterVersion, Request};
 use serde_json::{Value, json};
 
 use crate::stream::harness::{Bench, block};
@@ -41,9 +41,8 @@ fn put_source(bench: &mut Bench, inbox: &str) -> Result<(), u16> {
 }
 
 /// A stream with the worker `c` and three messages.
-fn filled(retention: &str, version: ClusterVersion) -> Bench {
+fn filled(retention: &str) -> Bench {
     let mut bench = Bench::with(&format!(r#""retention":"{retention}""#));
-    bench.world.limits.cluster_version.set(version);
     put_worker(&mut bench, json!({})).unwrap();
     (0..3).for_each(|_| bench.publish("s.x", Bytes::new(), Bytes::new(), None));
     bench.settle();
@@ -83,27 +82,20 @@ fn ack_as_source(bench: &mut Bench) {
 
 #[test]
 fn a_work_queue_keeps_a_message_until_its_worker_and_its_source_have_it() {
-    let (old, new) = (ClusterVersion(3), ClusterVersion(4));
-    for (before, after) in [(old, old), (old, new), (new, new)] {
-        for [first, second] in [[ack_as_source, ack_as_worker], [ack_as_worker, ack_as_source]] {
-            let mut bench = filled("workqueue", before);
-            put_source(&mut bench, "inbox").unwrap();
-            first(&mut bench);
-            assert_eq!((bench.stream.state().messages, bench.replayed().state().messages), (3, 3));
-            bench.stream.follow(&mut bench.world, &mut bench.effects);
-            bench.world.limits.cluster_version.set(after);
-            bench.stream.lead(&mut bench.world, &mut bench.effects);
-            bench.settle();
-            bench.world.interest.remove(&b"inbox"[..]);
-            put_source(&mut bench, "again").unwrap();
-            second(&mut bench);
-            assert_eq!((bench.stream.state().messages, bench.replayed().state().messages), (0, 0));
-            let mut logged = bench.log.iter().flat_map(|(_, entry)| commands(entry));
-            assert_eq!(
-                logged.any(|command| matches!(command, Ok(Command::QueueConsumer { .. }))),
-                after == new
-            );
-        }
+    for [first, second] in [[ack_as_source, ack_as_worker], [ack_as_worker, ack_as_source]] {
+        let mut bench = filled("workqueue");
+        put_source(&mut bench, "inbox").unwrap();
+        first(&mut bench);
+        assert_eq!((bench.stream.state().messages, bench.replayed().state().messages), (3, 3));
+        bench.stream.follow(&mut bench.world, &mut bench.effects);
+        bench.stream.lead(&mut bench.world, &mut bench.effects);
+        bench.settle();
+        bench.world.interest.remove(&b"inbox"[..]);
+        put_source(&mut bench, "again").unwrap();
+        second(&mut bench);
+        assert_eq!((bench.stream.state().messages, bench.replayed().state().messages), (0, 0));
+        let mut logged = bench.log.iter().flat_map(|(_, entry)| commands(entry));
+        assert!(logged.any(|command| matches!(command, Ok(Command::QueueConsumer { .. }))));
     }
 }
 
@@ -120,7 +112,7 @@ fn exhausted(bench: &mut Bench) -> u64 {
 
 #[test]
 fn only_jobs_that_ran_out_of_deliveries_count_as_exhausted() {
-    let mut bench = filled("workqueue", ClusterVersion(3));
+    let mut bench = filled("workqueue");
     put_worker(&mut bench, json!({"max_deliver": 1})).unwrap();
     put_source(&mut bench, "inbox").unwrap();
     let jobs = fetch(&mut bench);
@@ -134,28 +126,26 @@ fn only_jobs_that_ran_out_of_deliveries_count_as_exhausted() {
 
 #[test]
 fn a_source_whose_filter_overlaps_a_workers_can_reconnect() {
-    let mut bench = filled("workqueue", ClusterVersion::LATEST);
+    let mut bench = filled("workqueue");
     assert_eq!(["first", "second"].map(|inbox| put_source(&mut bench, inbox)), [Ok(()); 2]);
 }
 
 #[test]
 fn a_reset_beyond_the_end_removes_nothing() {
     let reset = |sequence| Request::ResetConsumer { consumer: "c".into(), sequence };
-    for (version, answer) in [(ClusterVersion(3), Err(20_005)), (ClusterVersion(4), Ok(()))] {
-        let mut bench = filled("interest", version);
-        assert_eq!(request(&mut bench, reset(5)), answer);
-        put_worker(&mut bench, json!({"max_ack_pending": 7})).unwrap();
-        request(&mut bench, Request::PauseConsumer { consumer: "c".into(), until: api::Time::ZERO }).unwrap();
-        request(&mut bench, reset(1)).unwrap();
-        assert_eq!((fetch(&mut bench).len(), bench.replayed().state().messages), (3, 3));
-        request(&mut bench, reset(4)).unwrap();
-        assert_eq!(bench.stream.state().messages, 0);
-    }
+    let mut bench = filled("interest");
+    request(&mut bench, reset(5)).unwrap();
+    put_worker(&mut bench, json!({"max_ack_pending": 7})).unwrap();
+    request(&mut bench, Request::PauseConsumer { consumer: "c".into(), until: api::Time::ZERO }).unwrap();
+    request(&mut bench, reset(1)).unwrap();
+    assert_eq!((fetch(&mut bench).len(), bench.replayed().state().messages), (3, 3));
+    request(&mut bench, reset(4)).unwrap();
+    assert_eq!(bench.stream.state().messages, 0);
 }
 
 #[test]
 fn only_an_update_that_drops_a_filter_searches_for_messages_to_remove() {
-    let mut bench = filled("interest", ClusterVersion::LATEST);
+    let mut bench = filled("interest");
     for (filters, searches, left) in [
         (json!(["s.x"]), true, 3),
         (json!(["s.y", "s.x"]), false, 3),
@@ -184,7 +174,7 @@ fn an_update_removes_an_extension_only_if_it_says_so() {
         (json!({"max_ack_pending_per_subject": 1}), json!({}), limit, ["1", "0"], 20_004),
         (json!({"ordering_key": "subject", "metadata": {limit: "5"}}), ordered, limit, ["5", "0"], 20_004),
     ] {
-        let mut bench = filled("limits", ClusterVersion::LATEST);
+        let mut bench = filled("limits");
         request(&mut bench, Request::DeleteConsumer { consumer: "c".into() }).unwrap();
         put_worker(&mut bench, created).unwrap();
         let omitting = update.clone();
@@ -201,16 +191,13 @@ fn an_update_removes_an_extension_only_if_it_says_so() {
 
 #[test]
 fn the_key_of_a_deadline_has_no_effect_where_it_cannot_have_one() {
-    let mut bench = filled("limits", ClusterVersion(4));
+    let mut bench = filled("limits");
     let deadline = |bench: &mut Bench, text: &str| {
         put_worker(bench, json!({"metadata": {"myelin.dev/deadline": text}}))?;
         let config = bench.stream.consumer("c").unwrap().config();
         assert_eq!(config.metadata["myelin.dev/deadline"], text);
         Ok(config.deadline.0 / SECOND)
     };
-    assert_eq!(put_worker(&mut bench, json!({"deadline": SECOND})), Err(20_005));
-    assert_eq!(["friday", "5m", "5m"].map(|text| deadline(&mut bench, text)), [Ok(0); 3]);
-    bench.world.limits.cluster_version.set(ClusterVersion::LATEST);
     assert_eq!(
         ["friday", "5ms", "5m", "friday", "5ms"].map(|text| deadline(&mut bench, text)),
         [Ok(0), Ok(0), Ok(300), Err(20_008), Err(20_008)]
@@ -220,7 +207,7 @@ fn the_key_of_a_deadline_has_no_effect_where_it_cannot_have_one() {
 #[test]
 fn deleting_a_reader_removes_the_jobs_that_it_held_but_not_those_that_a_reset_has_skipped() {
     for reset_to in [None, Some(3), Some(9)] {
-        let mut bench = filled("workqueue", ClusterVersion::LATEST);
+        let mut bench = filled("workqueue");
         put_source(&mut bench, "inbox").unwrap();
         if let Some(sequence) = reset_to {
             ack_as_source(&mut bench);

@@ -1,7 +1,7 @@
 //! Many schedules in checkpoints and purges.
 
 use bytes::Bytes;
-use jetstream::{ClusterVersion, Request};
+use jetstream::Request;
 
 use crate::stream::harness::{Bench, block};
 
@@ -14,21 +14,17 @@ fn schedule(bench: &mut Bench, number: u64) {
     bench.settle();
 }
 
-fn filled(version: ClusterVersion) -> Bench {
+fn filled() -> Bench {
     let config = r#"{"name":"S","subjects":["s.>"],"allow_msg_schedules":true,"allow_rollup_hdrs":true}"#;
     let mut bench = Bench::new(serde_json::from_str(config).unwrap());
-    bench.world.limits.cluster_version.set(version);
     (1..=SCHEDULES).for_each(|number| schedule(&mut bench, number));
     bench
 }
 
 #[test]
-fn schedules_survive_the_finalization_of_an_upgrade() {
-    let old = ClusterVersion(4);
-    let mut bench = filled(old);
-    // It panics at an item that the version lacks.
-    let job = bench.stream.checkpoint_for(old).unwrap();
-    bench.stream.checkpoint_done(job()).unwrap();
+fn schedules_survive_changes_between_restarts() {
+    let mut bench = filled();
+    bench.checkpoint();
     for number in [1, 200, SCHEDULES + 1] {
         bench.restart();
         schedule(&mut bench, number);
@@ -43,7 +39,7 @@ fn schedules_survive_the_finalization_of_an_upgrade() {
 #[test]
 fn a_purge_ends_exactly_the_schedules_of_its_messages() {
     for (request, kept) in [("{}", 0), (r#"{"seq":301}"#, 100), (r#"{"keep":1}"#, 1)] {
-        let mut bench = filled(ClusterVersion::LATEST);
+        let mut bench = filled();
         bench.checkpoint();
         bench.world.limits.server.step_removals_max = 7;
         bench.request(Request::Purge(serde_json::from_str(request).unwrap()));

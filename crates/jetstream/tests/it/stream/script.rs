@@ -12,7 +12,6 @@ use std::path::PathBuf;
 use api::jetstream::consumer::ConsumerAction;
 use api::jetstream::stream::StreamConfig;
 use bytes::Bytes;
-use jetstream::ClusterVersion;
 use jetstream::Request;
 use jetstream::effect::{Effect, Send};
 use jetstream::limits::{AccountLimits, TierLimits};
@@ -187,7 +186,6 @@ impl Run {
                 let tier = TierLimits { storage_bytes_max: max, ..TierLimits::default() };
                 bench.world.limits.account = AccountLimits::Flat(tier);
             }
-            "version" => bench.world.limits.cluster_version.set(ClusterVersion(rest.parse().unwrap())),
             "state" => out = state(bench),
             "dump" => out = dump(bench),
             other => panic!("unknown command {other:?}, known are {COMMANDS:?}"),

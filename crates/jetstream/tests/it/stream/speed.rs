@@ -31,6 +31,7 @@ fn measure(config: &StreamConfig, headers: &Bytes, subjects: u64, consumers: u64
         group: 1,
         domain: None,
         created: Timestamp(START),
+        early_config_version: None,
     };
     let store = Box::new(MemoryStore::new());
     let mut stream = Stream::new(identity, config.clone(), store, Recovered::default()).unwrap();

@@ -51,7 +51,7 @@ fn with_file_store(options: FileOptions, seed: u64, run: &mut dyn FnMut(Kind<'_>
         let (mut store, recovered) =
             FileStore::open(Arc::new(disk.clone()), Path::new("/data/s"), options.clone()).unwrap();
         if opened % 4 != 3 {
-            store.allow_indexing();
+            store.plan_indexing();
         }
         (Box::new(store) as Box<dyn StreamStore>, recovered)
     };

@@ -1,4 +1,4 @@
-//! Sessions of the last release, and what waits for the finalization of an upgrade.
+//! MQTT streams that an earlier release has stored.
 //!
 //! Commit 08d23c8 wrote `mqtt-sessions.tar.gz`. Its persistent 3.1.1 session `lamp` has the QoS 1 filters `cmnd/lamp/#`,
 //! `all` and `$share/g/jobs`, which was an ordinary filter. A message waits for each.
@@ -8,14 +8,12 @@ use std::collections::BTreeSet;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
-use testkit::{Builder, Server, Target, eventually_ok};
+use testkit::{Builder, Server, Target};
 
 use super::client::Connect;
 use crate::jetstream::old_stores::unpack;
-use crate::mqtt::client::{self as old, PUBACK, QOS_1, publish};
-use crate::mqtt::{api, await_state, block, short_hash};
-
-const REMEDY: &str = "needs MQTT streams that Myelin holds";
+use crate::mqtt::client::{self as old, PUBACK, QOS_1};
+use crate::mqtt::{api, block, short_hash};
 
 fn config(store: &tempfile::TempDir, finalize_after: &str) -> String {
     format!(
@@ -36,7 +34,7 @@ async fn finalize(server: &mut Server, store: &tempfile::TempDir) {
 }
 
 #[tokio::test]
-async fn a_session_of_the_last_release_resumes_before_and_after_finalization() {
+async fn a_stored_session_resumes_before_and_after_finalization() {
     for is_finalized in [false, true] {
         let store = unpack("mqtt-sessions.tar.gz");
         let mut server = start(&store).await;
@@ -67,24 +65,10 @@ async fn a_session_of_the_last_release_resumes_before_and_after_finalization() {
 }
 
 #[tokio::test]
-async fn what_the_last_release_would_discard_is_refused_until_finalization() {
+async fn stored_streams_take_escaped_topics_despite_a_hold() {
     let store = unpack("mqtt-sessions.tar.gz");
-    let mut server = start(&store).await;
-    let mut client = old::Connect::persistent("c").to(&server).await;
-    assert_eq!(client.subscribe_all(&[("a b", 1), ("a//b.c", 1)]).await, [0x80, 1]);
-    server.await_log(REMEDY).await;
-    client.send(publish(QOS_1, 1, "Hall lamp", "on")).await;
-    client.expect_closed().await;
-    let mut device = old::Connect::persistent("d").to(&server).await;
-    device.subscribe("d/#", 1).await;
-    await_state(&server, "$MQTT_msgs", "consumer_count", 4 + 1 + 2).await;
-    device.disconnect().await;
-    let with_will = Connect::new("w").will(QOS_1, "a/*", &[]);
-    assert_eq!(with_will.refusal(&server).await, Some(0x90));
-
-    finalize(&mut server, &store).await;
-    eventually_ok("the will is accepted", async || with_will.refusal(&server).await.map_or(Ok(()), Err))
-        .await;
+    let server = start(&store).await;
+    assert_eq!(Connect::new("w").will(QOS_1, "a/*", &[]).refusal(&server).await, None);
     let mut client = old::Connect::persistent("c").to(&server).await;
     assert_eq!(client.subscribe_all(&[("Hall lamp", 1), ("$share/g.h/a", 1)]).await, [1, 1]);
     old::Connect::clean("p").to(&server).await.publish(QOS_1, "Hall lamp", "on").await;

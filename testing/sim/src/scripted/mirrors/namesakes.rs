@@ -1,6 +1,5 @@
 //! The name of a source's consumer depends on whether its stream has another source of the same name.
 
-use jetstream::{ClusterVersion, Feature};
 use serde_json::{Value, json};
 
 use crate::cluster::server_name;
@@ -54,14 +53,12 @@ fn update_beside_backlog(bed: &mut Testbed, before: &[&str], after: &[&str]) -> 
 #[test]
 fn a_source_keeps_its_backlog_when_a_namesake_comes_or_goes() {
     let (one, two) = (&["O.a"][..], &["O.a", "O.b"][..]);
-    for version in [ClusterVersion(Feature::SourceNames.since().0 - 1), ClusterVersion::LATEST] {
-        for (before, after) in [(one, two), (two, one)] {
-            let mut bed = Testbed::with(3, 1, move |config, _| config.supported_version = version);
-            let [earlier, later] = update_beside_backlog(&mut bed, before, after);
-            assert_eq!((earlier.len(), later.len()), (1, 1));
-            assert_eq!(earlier == later, version.allows(Feature::SourceNames));
-            bed.api(0, ACCOUNT, "STREAM.DELETE.R", "");
-            assert!(bed.run_until(10 * SECOND, |bed| consumers(bed).is_empty()));
-        }
+    for (before, after) in [(one, two), (two, one)] {
+        let mut bed = Testbed::new(3);
+        let [earlier, later] = update_beside_backlog(&mut bed, before, after);
+        assert_eq!((earlier.len(), later.len()), (1, 1));
+        assert_eq!(earlier, later);
+        bed.api(0, ACCOUNT, "STREAM.DELETE.R", "");
+        assert!(bed.run_until(10 * SECOND, |bed| consumers(bed).is_empty()));
     }
 }

@@ -10,7 +10,7 @@ use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::dead_letters::{Action, Filter, HEADER, Page};
 use jetstream::stream::check_deletable;
-use jetstream::{Feature, Request, Response};
+use jetstream::{Request, Response};
 
 use super::context::{Ctx, plain_info};
 use crate::base::host::Outgoing;
@@ -55,14 +55,11 @@ fn validate(ctx: &Ctx, name: &str) -> Result<LetterBatch, ApiError> {
                 error.description
             ))
         })?;
-        check_servers(ctx, action)?;
     }
-    let replaces_replay = action == Action::Replay && !ctx.shared.cluster_version().allows(Feature::Replays);
     Ok(LetterBatch {
         holder: name.to_owned(),
         group: stream.group,
-        action: if replaces_replay { Action::Republish } else { action },
-        replaces_replay,
+        action,
         filter,
         steps: [Step::Scan].into(),
         epochs: Vec::new(),
@@ -70,20 +67,6 @@ fn validate(ctx: &Ctx, name: &str) -> Result<LetterBatch, ApiError> {
         refused: Vec::new(),
         page: Page::default(),
     })
-}
-
-/// An action that deletes needs servers that check its permissions and know its steps.
-fn check_servers(ctx: &Ctx, action: Action) -> Result<(), ApiError> {
-    let view = ctx.shared.cluster.load();
-    let mut peers = view.servers.iter().filter(|(node, server)| **node != view.node && server.is_online);
-    if ctx.shared.cluster_version().allows(Feature::Replays)
-        || peers.all(|(_, server)| server.version.allows(Feature::Replays))
-    {
-        return Ok(());
-    }
-    let error = ErrorCode::FEATURE_NOT_SUPPORTED.because(format_args!("a request to {action} dead letters"));
-    let description = format!("{}; upgrade them, or use `myelin dead-letters`", error.description);
-    Err(ApiError { description, ..error })
 }
 
 /// Takes the next step, on the leader of its stream.

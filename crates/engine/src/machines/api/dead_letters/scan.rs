@@ -167,7 +167,7 @@ impl Scan {
         }
         let mut first_lane = first_lane(&self.batch.holder, &self.batch.filter);
         for (origin, letters) in std::mem::take(&mut self.letters) {
-            let stream = Target::Stream { first_lane, needs_consumer: self.batch.replaces_replay };
+            let stream = Target::Stream { first_lane };
             let target = self.epoch(&origin).map_or(stream, |epoch| Target::Consumer { epoch });
             first_lane = first_lane.wrapping_add(letters.len() as u64);
             let (holder, consumer) = (self.batch.holder.clone(), origin.consumer.clone());

@@ -24,8 +24,6 @@ const REPLACEMENT_UPTIME_MIN: Duration = Duration::from_secs(24 * 3600);
 pub(in crate::machines::meta) struct Facts<'a> {
     pub(in crate::machines::meta) planner: Planner<'a>,
     pub(in crate::machines::meta) presence: &'a Presence,
-    /// A server of any cluster whose release has no rebalancing. Evacuations are not recorded while there is one.
-    pub(in crate::machines::meta) outdated: Option<&'a Server>,
     /// The monotonic time.
     pub(in crate::machines::meta) now: Duration,
     pub(in crate::machines::meta) tick: u64,
@@ -34,9 +32,6 @@ pub(in crate::machines::meta) struct Facts<'a> {
 impl Facts<'_> {
     /// The slowest settings among the cluster's servers, or the reason why the cluster has to wait.
     pub(super) fn settings(&self, cluster: &str) -> Result<RebalanceSettings, String> {
-        if let Some(server) = self.outdated {
-            return Err(format!("server {:?} runs a release without rebalancing", server.profile.name));
-        }
         let mut slowest =
             RebalanceSettings { is_paused: false, interval: Duration::ZERO, rate_max: u64::MAX };
         let mut newcomer = None;

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jetstream::Feature;
 use jetstream::stream::Durable;
 use store::Timestamp;
 
@@ -35,8 +34,6 @@ pub(super) struct DurableReports {
     sent_at: Option<Duration>,
     /// The record has not changed since that report.
     is_unconfirmed: bool,
-    /// The durables of that report, unless it has repeated an unconfirmed one.
-    sent: Vec<Durable>,
     /// Delays a shutdown while there are changes.
     shutdown_guard: Option<Arc<()>>,
 }
@@ -63,21 +60,12 @@ impl DurableReports {
     }
 
     fn follow_record(&mut self, local: &Local, cx: &Context, version: u64) {
-        if !local.is_serving()
-            || !cx.shared.cluster_version().allows(Feature::DurableRecords)
-            || !Durables::are_needed(&local.asset.config, cx.shared.config.clustered)
-        {
+        if !local.is_serving() || !Durables::are_needed(&local.asset.config, cx.shared.config.clustered) {
             return;
         }
         let is_own = std::mem::take(&mut self.is_unconfirmed) && self.version == version.checked_sub(1);
         self.version = Some(version);
-        let sent = std::mem::take(&mut self.sent);
-        if is_own {
-            // A meta leader of an earlier release drops the identity, and would get the same report for ever.
-            for durable in sent.iter().filter(|durable| lacks_only_identity(local, durable)) {
-                self.changed.remove(&*durable.config.durable_name);
-            }
-        } else {
+        if !is_own {
             let recorded = local.asset.durables.iter().flat_map(|own| own.by_name.keys().map(|name| &**name));
             let names = local.stream.consumers().map(|consumer| consumer.name()).chain(recorded);
             self.changed = names.filter(|name| difference(local, name).is_some()).map(Arc::from).collect();
@@ -95,8 +83,6 @@ impl DurableReports {
         if consumers.is_empty() && !self.is_unconfirmed {
             return None;
         }
-        let fresh = consumers.iter().filter(|_| !self.is_unconfirmed);
-        self.sent = fresh.filter_map(|(_, durable)| durable.clone()).collect();
         (self.sent_at, self.is_unconfirmed) = (Some(cx.now.monotonic), true);
         if let Some(leader) = cx.shared.cluster.load().meta_leader {
             let change = DurablesChange { group: local.group, version, consumers };
@@ -124,14 +110,6 @@ impl DurableReports {
         equal.iter().for_each(|name| _ = self.changed.remove(name));
         changes
     }
-}
-
-/// Whether a reported durable is unchanged, and the record has all of it but its identity.
-fn lacks_only_identity(local: &Local, sent: &Durable) -> bool {
-    let name = sent.config.durable_name.as_str();
-    let recorded = local.asset.durables.as_ref().and_then(|record| record.by_name.get(name));
-    recorded == Some(&Durable { identity: None, ..sent.clone() })
-        && local.stream.durable(name).as_ref() == Some(sent)
 }
 
 /// What the record should have under this name, if it has something else. A lost durable stays in it until it is restored.

@@ -2,8 +2,8 @@
 
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::PersistMode;
+use jetstream::Stream;
 use jetstream::stream::{Branch, OpenError};
-use jetstream::{Feature, Stream};
 use multiraft::{HardState, Position};
 use store::disk::Failure;
 use store::stream::{CHECKPOINT, Damage, Error as StoreError};
@@ -122,9 +122,7 @@ impl Replica {
             cx.wal.lazy += 1;
         }
         let is_purged = cx.reopens.has_purge(self.local.group);
-        let must_branch = self.local.is_durable()
-            && (log.is_suspect || tail.hole.is_some())
-            && cx.shared.cluster_version().allows(Feature::Histories);
+        let must_branch = self.local.is_durable() && (log.is_suspect || tail.hole.is_some());
         let is_changed = is_purged || must_branch || self.local.stream.has_returned_messages();
         if tail.hole.is_none() && !is_changed {
             return self.join_alone(cx, tail, log.hard_state);

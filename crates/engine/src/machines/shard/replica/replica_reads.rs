@@ -9,7 +9,6 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use api::error::jetstream::ErrorCode;
-use jetstream::Feature;
 use jetstream::effect::Effect;
 use multiraft::NodeId;
 
@@ -107,11 +106,10 @@ pub(super) fn takes_gets_as_follower(local: &Local, cx: &Context) -> bool {
         && (reachable_leader(local, cx).is_some() || is_current(local, cx))
 }
 
-/// The leader's server, if it is reachable and takes the gets that this follower passes on.
+/// The leader's server, if it is reachable.
 fn reachable_leader(local: &Local, cx: &Context) -> Option<NodeId> {
     let (view, node) = (cx.shared.cluster.load(), cx.raft.status(local.group)?.leader?.node());
-    (node != view.node && view.is_online(node) && cx.shared.cluster_version().allows(Feature::ReplicaReads))
-        .then_some(node)
+    (node != view.node && view.is_online(node)).then_some(node)
 }
 
 /// Whether this follower is an intact voter that has applied every entry that it knows to be committed.

@@ -12,12 +12,12 @@ use crate::consumer::state::command::Operation;
 
 impl WorkingCopy {
     /// Acknowledges one message.
-    pub(crate) fn ack_one(&mut self, ctx: &Context<'_>, sequence: u64, now: Timestamp) {
-        self.ack_as(ctx, sequence, Operation::Acked { first: sequence, count: 1 }, now);
+    pub(crate) fn ack_one(&mut self, sequence: u64, now: Timestamp) {
+        self.ack_as(sequence, Operation::Acked { first: sequence, count: 1 }, now);
     }
 
     /// Acknowledges one message with this operation.
-    pub(crate) fn ack_as(&mut self, ctx: &Context<'_>, sequence: u64, operation: Operation, now: Timestamp) {
+    pub(crate) fn ack_as(&mut self, sequence: u64, operation: Operation, now: Timestamp) {
         if self.state.finish(sequence).is_some() {
             self.keys.release(sequence);
             self.report.floor.finished(&self.state, sequence);
@@ -30,7 +30,7 @@ impl WorkingCopy {
         self.state.release_replayed(sequence);
         self.queue.remove(sequence);
         self.changed(sequence);
-        self.journal.record_ack(ctx, sequence, operation, now);
+        self.journal.record(operation, now);
         // The consumer may be below `max_ack_pending` again.
         self.is_ready = true;
     }
@@ -38,10 +38,6 @@ impl WorkingCopy {
     /// Handles a client's ack for all messages up to this one.
     pub(crate) fn ack_up_to(&mut self, ctx: &Context<'_>, sequence: u64, now: Timestamp) {
         let sequence = sequence.min(self.state.delivered.stream);
-        if ctx.needed_by_others.is_some() {
-            let acked = Vec::from_iter(self.state.pending.range(..=sequence).map(|(own, _)| *own));
-            return acked.into_iter().for_each(|own| self.ack_one(ctx, own, now));
-        }
         let step_max = ctx.outside.limits().server.step_removals_max;
         let is_new = if self.deferred_ack > 0 || self.state.ack_step_end(sequence, step_max) < sequence {
             let before = self.deferred_ack;

@@ -19,7 +19,6 @@ use super::fairness::{Fairness, Phase};
 use super::journal::Journal;
 use super::keys::Keys;
 use super::redelivery_queue::RedeliveryQueue;
-use crate::Feature;
 use crate::consumer::context::{Budget, Context, RemoveReason};
 use crate::consumer::state::command::Operation;
 use crate::consumer::state::committed::Committed;
@@ -206,7 +205,6 @@ impl WorkingCopy {
             && may_log
             && self.journal.logs_deliveries
             && ctx.facts.replicated
-            && ctx.outside.cluster_version().allows(Feature::Handovers)
         {
             self.journal.record(operation, ctx.now());
         }

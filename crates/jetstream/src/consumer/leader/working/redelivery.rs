@@ -7,7 +7,6 @@ use store::Timestamp;
 use store::stream::Error;
 
 use super::{Candidate, READ_AGAIN, WorkingCopy, fair};
-use crate::Feature;
 use crate::consumer::context::Context;
 use crate::consumer::leader::advisory::{self, Delivery};
 use crate::consumer::leader::deadlines::Overdue;
@@ -93,12 +92,12 @@ impl WorkingCopy {
         advisory::naked(ctx, &self.definition, delivery);
         let has_failed = self.end_attempt(sequence);
         match delay.filter(|delay| *delay > 0) {
-            Some(delay) => self.delay_retry(ctx, sequence, delay, now),
+            Some(delay) => self.delay_retry(sequence, delay, now),
             None if count >= self.definition.settings.deliver_max => self.give_up(ctx, sequence),
             None => {
                 // The next leader must not count the job as running, or failed jobs could use up `max_ack_pending`.
                 if self.fairness.is_some() && has_failed {
-                    self.delay_retry(ctx, sequence, 0, now);
+                    self.delay_retry(sequence, 0, now);
                 }
                 self.requeue(sequence);
             }
@@ -107,18 +106,14 @@ impl WorkingCopy {
     }
 
     /// Backdates a pending message's ack wait, so that it ends after the delay.
-    fn delay_retry(&mut self, ctx: &Context<'_>, sequence: u64, delay: i64, now: Timestamp) {
+    fn delay_retry(&mut self, sequence: u64, delay: i64, now: Timestamp) {
         let (Some(pending), due) = (self.state.pending.get_mut(&sequence), now.0.saturating_add(delay))
         else {
             return;
         };
         let at = Timestamp(due.saturating_sub(self.definition.settings.wait(pending.count).unwrap_or(0)));
         pending.at = at;
-        let operation = match ctx.outside.cluster_version().allows(Feature::RetryStates) {
-            true => Operation::Naked { sequence, at },
-            false => Operation::Postponed { sequence, at },
-        };
-        self.journal.record(operation, now);
+        self.journal.record(Operation::Naked { sequence, at }, now);
         self.queue.remove(sequence);
         self.changed(sequence);
         self.deadlines.trim(&self.state, &self.definition.settings);
@@ -242,7 +237,7 @@ impl WorkingCopy {
         cause: &Cause,
         now: Timestamp,
     ) {
-        if self.state.signer().is_none() && ctx.outside.cluster_version().allows(Feature::Replays) {
+        if self.state.signer().is_none() {
             let key = [ctx.outside.secret(), ctx.outside.secret()];
             let signer = Signer { key, unsigned_up_to: self.state.unsigned_up_to(ctx.store) };
             self.state.set_signer(signer);

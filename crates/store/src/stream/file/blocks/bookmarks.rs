@@ -3,7 +3,6 @@
 //! It is neither synced nor checked. A wrong value only changes where one pass begins, and errors are ignored.
 
 use std::cell::Cell;
-use std::sync::atomic::Ordering::Relaxed;
 
 use super::Blocks;
 use crate::disk::Open;
@@ -25,7 +24,7 @@ impl Bookmarks {
     /// Rounds down to the start of a block, so it writes once per block.
     pub(crate) fn set(&self, blocks: &Blocks, pass: Pass, sequence: u64) {
         let shared = &blocks.shared;
-        let Some(mut all) = self.load(blocks).filter(|_| shared.is_indexing_allowed.load(Relaxed)) else {
+        let Some(mut all) = self.load(blocks) else {
             return;
         };
         let start = blocks.position(sequence).map_or(0, |at| blocks.list[at].meta.base).to_le_bytes();

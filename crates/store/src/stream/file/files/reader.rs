@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 
@@ -11,7 +10,7 @@ use crate::disk::{File, Open};
 use crate::record::Identity;
 use crate::stream::file::format::chunk::{ChunkCodec, HEADER, decode_chunk};
 use crate::stream::file::format::index::{Detail, Index};
-use crate::stream::file::format::index_file::{self, PACKED, PLAIN};
+use crate::stream::file::format::index_file;
 use crate::stream::file::format::meta::BlockMeta;
 use crate::stream::file::format::record;
 use crate::stream::{Append, Damage, Error};
@@ -106,8 +105,7 @@ pub(crate) fn parse_index(
 
 /// The file's content, encrypted if the stream is, and the checksum for the checkpoint.
 pub(crate) fn encode_index(shared: &Shared, block: u64, index: &Index) -> Result<(Vec<u8>, u64), Error> {
-    let version = if shared.is_indexing_allowed.load(Relaxed) { PACKED } else { PLAIN };
-    let (plain, sum) = index_file::encode(shared.identity, block, index, version);
+    let (plain, sum) = index_file::encode(shared.identity, block, index);
     Ok((shared.encrypt(&index_name(block), plain)?, sum))
 }
 

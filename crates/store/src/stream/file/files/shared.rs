@@ -43,8 +43,6 @@ pub(crate) struct Shared {
     pub envelope: Option<Envelope>,
     /// Number of the store in the cache.
     pub store: u64,
-    /// The store may write formats that earlier releases cannot read. See [`StreamStore::allow_indexing`](crate::stream::StreamStore::allow_indexing).
-    pub is_indexing_allowed: AtomicBool,
     /// The current compression, initially that of the options.
     compression: Mutex<Compression>,
     dir_state: Mutex<DirState>,
@@ -99,7 +97,6 @@ impl Shared {
             store,
             compression,
             dir_state,
-            is_indexing_allowed: AtomicBool::new(false),
             is_dir_synced: AtomicBool::new(false),
             is_key_synced: Mutex::new(true),
         }

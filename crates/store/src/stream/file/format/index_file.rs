@@ -22,8 +22,8 @@ use crate::record::Identity;
 use crate::stream::Expiry;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"MyIx");
-pub(crate) const PLAIN: u8 = 1;
-pub(crate) const PACKED: u8 = 2;
+const PLAIN: u8 = 1;
+const PACKED: u8 = 2;
 /// The stored time of a message that never expires.
 const NEVER: i64 = i64::MIN;
 
@@ -32,11 +32,11 @@ fn checksum(identity: Identity, block: u64, bytes: &[u8]) -> u64 {
 }
 
 /// The file's content and its checksum.
-pub(crate) fn encode(identity: Identity, block: u64, index: &Index, version: u8) -> (Vec<u8>, u64) {
+pub(crate) fn encode(identity: Identity, block: u64, index: &Index) -> (Vec<u8>, u64) {
     let slots = index.slots() as usize;
     let mut out = Vec::with_capacity(64 + slots * 12 + index.names.len() as usize * 16);
     out.extend_from_slice(&MAGIC.to_le_bytes());
-    out.push(version);
+    out.push(PACKED);
     out.extend_from_slice(&block.to_le_bytes());
     out.extend_from_slice(&index.base.to_le_bytes());
     out.put_varint(slots as u64);
@@ -50,16 +50,10 @@ pub(crate) fn encode(identity: Identity, block: u64, index: &Index, version: u8)
     }
     let ranked = index.subject_ids().iter().map(|id| rank.get(*id as usize).copied().unwrap_or(UNKNOWN));
     let names = order.iter().map(|id| index.names.get(*id));
-    if version == PACKED {
-        packed::put_ascending(&mut out, relative);
-        packed::put_ascending(&mut out, positions);
-        packed::put_ids(&mut out, ranked);
-        packed::put_names(&mut out, names);
-    } else {
-        put_u32s(&mut out, relative.iter().chain(positions).copied().chain(ranked));
-        out.put_varint(order.len() as u64);
-        names.for_each(|name| out.put_string(name));
-    }
+    packed::put_ascending(&mut out, relative);
+    packed::put_ascending(&mut out, positions);
+    packed::put_ids(&mut out, ranked);
+    packed::put_names(&mut out, names);
     put_chunks(&mut out, index);
     let sum = checksum(identity, block, &out);
     out.extend_from_slice(&sum.to_le_bytes());
@@ -199,13 +193,29 @@ mod tests {
 
     #[test]
     fn an_index_round_trips() {
-        [PLAIN, PACKED].into_iter().for_each(assert_round_trip);
+        let (bytes, sum) = encode(Identity::new(&[5]), 3, &sample());
+        assert_is_sample(&bytes, sum);
     }
 
-    fn assert_round_trip(version: u8) {
+    #[test]
+    fn an_index_of_version_1_is_read() {
         let index = sample();
-        let (bytes, sum) = encode(Identity::new(&[5]), 3, &index, version);
-        let back = decode(Identity::new(&[5]), 3, sum, &bytes, Detail::Subjects).unwrap();
+        let (relative, positions) = index.parts();
+        let mut bytes = [&b"MyIx\x01"[..], &3u64.to_le_bytes(), &10u64.to_le_bytes(), &[15]].concat();
+        bytes.put_varint(u64::from(index.end()));
+        bytes.push(1);
+        let subjects = (0..15).map(|slot| 3 - (index.sequence(slot) % 4) as u32);
+        put_u32s(&mut bytes, relative.iter().chain(positions).copied().chain(subjects));
+        bytes.extend(b"\x04\x03s.6\x03s.7\x03s.8\x03s.9");
+        put_chunks(&mut bytes, &index);
+        let sum = checksum(Identity::new(&[5]), 3, &bytes);
+        bytes.extend(sum.to_le_bytes());
+        assert_is_sample(&bytes, sum);
+    }
+
+    fn assert_is_sample(bytes: &[u8], sum: u64) {
+        let index = sample();
+        let back = decode(Identity::new(&[5]), 3, sum, bytes, Detail::Subjects).unwrap();
         assert_eq!(back.slots(), 15);
         for slot in 0..15 {
             assert_eq!(back.sequence(slot), index.sequence(slot));
@@ -222,7 +232,7 @@ mod tests {
 
     #[test]
     fn damage_and_other_blocks_are_refused() {
-        let (bytes, sum) = encode(Identity::new(&[5]), 3, &sample(), PACKED);
+        let (bytes, sum) = encode(Identity::new(&[5]), 3, &sample());
         assert!(
             decode(Identity::new(&[5]), 4, sum, &bytes, Detail::Subjects).is_err()
                 && decode(Identity::new(&[6]), 3, sum, &bytes, Detail::Subjects).is_err()

@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use super::merge::{Input, Merge};
 use crate::stream::SubjectIndex;
@@ -48,7 +47,8 @@ pub(crate) struct Runs {
     /// Every closed block is to get a run, however few they are.
     covers_all: bool,
     /// The number of the stream's subjects, and the length of their names.
-    subjects: (u64, u64),
+    /// No run is planned without them.
+    subjects: Option<(u64, u64)>,
     /// The next checkpoint has work that needs no lease.
     is_due: bool,
     /// The size of the next first run, and of the smallest merge. They are due as soon as they fit.
@@ -88,11 +88,11 @@ impl Runs {
         Self { list, next_id, ..Self::default() }
     }
 
-    pub(crate) fn allow(&mut self, blocks: &Blocks, subjects: &SubjectIndex) {
-        self.subjects = (subjects.len() as u64, subjects.literal_bytes());
+    /// Takes the size of the subjects, and the demand of reads for runs.
+    pub(crate) fn update(&mut self, blocks: &Blocks, subjects: &SubjectIndex) {
+        let is_first = self.subjects.replace((subjects.len() as u64, subjects.literal_bytes())).is_none();
         let needs_runs = blocks.needs_runs.take();
-        if needs_runs || !blocks.shared.is_indexing_allowed.load(Relaxed) {
-            blocks.shared.is_indexing_allowed.store(true, Relaxed);
+        if needs_runs || is_first {
             self.covers_all |= needs_runs;
             self.review(blocks);
         }
@@ -149,20 +149,20 @@ impl Runs {
     /// The size of the first run of the blocks at some positions.
     fn estimate(&self, blocks: &Blocks, positions: &[usize]) -> u64 {
         let messages: u64 = positions.iter().map(|at| u64::from(blocks.list[*at].meta.slots)).sum();
-        let (subjects, name_bytes) = self.subjects;
+        let (subjects, name_bytes) = self.subjects.unwrap_or_default();
         messages * MESSAGE_BYTES + messages.min(subjects) * (SUBJECT_BYTES + name_bytes / subjects.max(1))
     }
 
     /// It visits each run, and only those blocks that have none.
     fn needs(&self, blocks: &Blocks) -> Needs {
-        let (list, is_allowed) = (&blocks.list, blocks.shared.is_indexing_allowed.load(Relaxed));
+        let (list, can_estimate) = (&blocks.list, self.subjects.is_some());
         let is_busy = |run: &Run| self.merges.iter().any(|merge| merge.sources.contains(&run.id));
         let (mut needs, mut levels) = (Needs::default(), BTreeMap::<u32, Vec<Arc<Run>>>::new());
         for run in &self.list {
             let members = list.members(run.id);
             if members == 0 || run.is_discarded() {
                 needs.garbage.insert(run.id);
-            } else if is_busy(run) || !is_allowed {
+            } else if is_busy(run) || !can_estimate {
                 continue;
             } else if FAN_IN * members < run.blocks.len() || self.has_erased_name(run) {
                 needs.merges.push(vec![Arc::clone(run)]);
@@ -178,7 +178,7 @@ impl Runs {
             level.sort_unstable_by_key(|run| (run.blocks[0].base, run.id));
             needs.merges.extend(level.chunks_exact(FAN_IN).filter(is_small).map(Vec::from));
         }
-        if is_allowed && (self.covers_all || list.len() >= BLOCKS_MIN) {
+        if can_estimate && (self.covers_all || list.len() >= BLOCKS_MIN) {
             // A backlog of blocks must leave work for the merges, or their sources would pile up.
             let count = if self.merges.is_empty() {
                 BACKLOG_RUNS_MAX

@@ -460,8 +460,8 @@ impl StreamStore for FileStore {
         }
     }
 
-    fn allow_indexing(&mut self) {
-        self.checkpoints.runs.allow(&self.blocks, &self.subjects);
+    fn plan_indexing(&mut self) {
+        self.checkpoints.runs.update(&self.blocks, &self.subjects);
         let blocks = self.blocks_awaiting_space();
         self.blocks.shared.options.space.set_unindexed_blocks(&mut self.unindexed_blocks, blocks);
     }

@@ -17,7 +17,6 @@ use std::time::Duration;
 
 use api::error::jetstream::ErrorCode;
 use bytes::Bytes;
-use jetstream::Feature;
 use jetstream::consumer::cancel_handover;
 use jetstream::effect::{Effect, Effects};
 use multiraft::{GroupId, NodeId};
@@ -218,8 +217,7 @@ impl Courier<'_> {
         let (to, term) = (leader.node(), status.term);
         (export.offer, export.deadline) = (Offer::Sent { term }, cx.now.monotonic + WAIT_MAX);
         let frame = StreamFrame::Handover(HandoverFrame::Offer { term });
-        let is_supported = cx.shared.cluster_version().allows(Feature::Handovers);
-        if !(is_supported && cx.send((self.group, to), Lane::Append, frame, &export.clients)) {
+        if !cx.send((self.group, to), Lane::Append, frame, &export.clients) {
             self.cancel_export(cx);
         }
     }

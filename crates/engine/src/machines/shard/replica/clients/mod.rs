@@ -16,7 +16,7 @@ use std::time::Duration;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use budget::Queue;
-use jetstream::{Feature, Request, Token};
+use jetstream::{Request, Token};
 
 use super::local::Local;
 use super::replica_reads::takes_gets_as_follower;
@@ -160,7 +160,7 @@ impl Clients {
             is_serving: local.is_serving(),
             has_early_input: self.early_input.is_some(),
             is_draining: matches!(local.stage(), Stage::Draining { .. }),
-            is_relaying: self.takes_input_for_successor(local, cx),
+            is_relaying: self.takes_input_for_successor(local),
             is_reading: takes_gets_as_follower(local, cx),
             interest: &mut self.interest,
             group: local.group,
@@ -174,12 +174,10 @@ impl Clients {
         Courier { handover: &mut self.handover, group: local.group, local }
     }
 
-    /// Whether it takes pulls, acks and direct gets although it is handing over. A successor of an older version would not
-    /// share their queue group.
-    fn takes_input_for_successor(&self, local: &Local, cx: &Context) -> bool {
+    /// Whether it takes pulls, acks and direct gets although it is handing over.
+    fn takes_input_for_successor(&self, local: &Local) -> bool {
         let is_draining = matches!(local.stage(), Stage::Draining { .. }) && local.stream.is_leading();
-        (is_draining || self.handover.is_exporting())
-            && cx.shared.cluster_version().allows(Feature::Handovers)
+        is_draining || self.handover.is_exporting()
     }
 
     /// Tells the shard whether to call `Replica::advance_handover`.

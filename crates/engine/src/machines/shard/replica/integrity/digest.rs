@@ -7,7 +7,6 @@ use std::hash::Hasher as _;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use jetstream::Feature;
 use multiraft::NodeId;
 use store::stream::{Error as StoreError, Pass, StreamStore};
 use twox_hash::XxHash3_64;
@@ -188,9 +187,7 @@ impl Integrity {
 fn comparable_members(local: &Local, cx: &Context) -> Vec<ReplicaId> {
     let (view, own) = (cx.shared.cluster.load(), local.descriptor.replica);
     let peers = cx.raft.progress(local.group).into_iter().filter(|progress| !progress.needs_snapshot);
-    let answers = |id: &ReplicaId| {
-        *id != own && view.is_online(id.node()) && cx.shared.cluster_version().allows(Feature::DigestChecks)
-    };
+    let answers = |id: &ReplicaId| *id != own && view.is_online(id.node());
     std::iter::once(own).chain(peers.map(|progress| ReplicaId(progress.peer.0)).filter(answers)).collect()
 }
 

@@ -138,10 +138,7 @@ impl Checkpointer {
         cx: &mut Context,
         covers: Option<Position>,
     ) -> Result<(), Failure> {
-        let job = local
-            .stream
-            .checkpoint_for(cx.shared.config.supported_version)
-            .map_err(|error| Failure::of(&error))?;
+        let job = local.stream.checkpoint().map_err(|error| Failure::of(&error))?;
         cx.spawn(local.group, move |shared| run_job(shared, job));
         self.start(covers);
         Ok(())

@@ -7,7 +7,6 @@ use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use jetstream::Feature;
 use multiraft::{Entry, Ticket};
 use store::Timestamp;
 use store::disk::Failure;
@@ -124,8 +123,7 @@ impl Log {
             let must_sync = has_peers || local.asset.config.num_replicas > 1;
             wal.batch.must_sync |= must_sync;
             wal.is_awaited |= must_sync || !local.stream.is_leading();
-            let is_synced = must_sync || cx.shared.config.sync == SyncPolicy::BeforeAck;
-            if is_synced && cx.shared.cluster_version().allows(Feature::WriteOnce) {
+            if must_sync || cx.shared.config.sync == SyncPolicy::BeforeAck {
                 write_ahead(local, cx, before);
             }
         }

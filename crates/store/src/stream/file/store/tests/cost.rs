@@ -76,7 +76,7 @@ fn next(store: &FileStore, pattern: &str, from: u64) -> u64 {
 /// The visits of each row.
 fn measure(n: u64) -> Vec<usize> {
     let mut store = open(&FaultDisk::new(1));
-    store.allow_indexing();
+    store.plan_indexing();
     for sequence in 1..=n {
         let subject = match sequence {
             _ if [1, n / 2, n - 1].contains(&sequence) => "rare.a",
@@ -223,7 +223,7 @@ fn only_the_job_reads_the_indexes_for_a_compaction_and_it_survives_a_damaged_one
 /// An indexed store in which 100 devices have reported in turn.
 fn readings(disk: &FaultDisk, rounds: u64) -> FileStore {
     let mut store = open(disk);
-    store.allow_indexing();
+    store.plan_indexing();
     for sequence in 1..=100 * rounds {
         let (timestamp, subject, expiry) = (Timestamp(1), format!("d.{}", sequence % 100), Expiry::MaxAge);
         let subject = subject.as_bytes();
@@ -304,7 +304,7 @@ fn trimming_a_subject_does_not_search_its_removed_messages_again() {
 fn a_purge_counts_the_subjects_of_a_run_in_metered_steps() {
     for subjects in [100, 1000] {
         let mut store = open(&FaultDisk::new(1));
-        store.allow_indexing();
+        store.plan_indexing();
         (1..=N).for_each(|sequence| append(&mut store, sequence, &format!("device.{}", sequence % subjects)));
         checkpoint(&mut store);
         while store.is_indexing() {

@@ -16,7 +16,7 @@ fn store(disk: &FaultDisk, messages: u64, cache_bytes: usize) -> FileStore {
     let options =
         FileOptions { block_bytes: BLOCK_BYTES, ..FileOptions::new(1, Arc::new(Cache::new(cache_bytes))) };
     let (mut store, _) = FileStore::open(Arc::new(disk.clone()), Path::new("/s"), options).unwrap();
-    store.allow_indexing();
+    store.plan_indexing();
     for sequence in 1..=messages {
         let subject =
             format!("orders.{:016x}.{}.{}", sequence % 4000 * 0x9e37_79b9, sequence % 2, sequence % 20);
@@ -31,7 +31,7 @@ fn store(disk: &FaultDisk, messages: u64, cache_bytes: usize) -> FileStore {
 }
 
 fn settle(store: &mut FileStore) {
-    store.allow_indexing();
+    store.plan_indexing();
     while store.wants_checkpoint() {
         super::checkpoint(store, 1);
     }

@@ -50,7 +50,7 @@ impl Bench {
         }
         let (mut store, _) =
             FileStore::open(Arc::new(disk.clone()), Path::new("/s"), options.clone()).unwrap();
-        store.allow_indexing();
+        store.plan_indexing();
         Self {
             disk,
             options,
@@ -156,7 +156,7 @@ impl Bench {
             FileStore::open(Arc::new(self.disk.clone()), Path::new("/s"), self.options.clone()).unwrap();
         assert!(!recovered.damage.iter().any(crate::stream::Damage::is_loss), "{:?}", recovered.damage);
         (self.store, self.model) = (store, self.saved[recovered.applied as usize].clone());
-        self.store.allow_indexing();
+        self.store.plan_indexing();
         self.readers = readers();
     }
 
@@ -327,7 +327,7 @@ fn a_store_gets_runs_only_once_it_is_large_and_they_are_allowed() {
     bench.append(4000);
     bench.settle();
     assert!(bench.runs().is_empty());
-    bench.store.allow_indexing();
+    bench.store.plan_indexing();
     assert!(bench.store.is_indexing());
     bench.settle();
     assert!(bench.uncovered() <= 4);
@@ -446,7 +446,7 @@ fn a_nearly_full_volume_needs_space_for_the_runs_only_and_gives_it_to_first_runs
     bench.append(4000);
     assert!(bench.checkpoint_around(|_| {}));
     bench.set_free(2 * bytes);
-    bench.store.allow_indexing();
+    bench.store.plan_indexing();
     bench.settle();
     assert!(bench.uncovered() <= 4 && bench.store.blocks_awaiting_space() == 0);
     assert!(bench.options.space.shortage().is_none());
