@@ -117,7 +117,6 @@ nav:
           - myelin migrate: reference/migrate.md
       - Releases:
           - Changelog: repository/changelog.md
-          - reference/releases.md
       - Kubernetes:
           - reference/streams.md
           - reference/annotations.md
