@@ -345,7 +345,8 @@ impl Source {
         let reply = ctx.reply_subject();
         let inbox = self.inboxes.subscribe(ctx, reply.clone());
         let message = request.message(reply);
-        let was_reachable = origin::unreachable_subject(ctx, self.kind, &self.config).is_none();
+        let was_reachable =
+            origin::unreachable_subject(ctx.facts, ctx.outside, self.kind, &self.config).is_none();
         self.phase = Phase::Requested { inbox, level, deliver, early, was_reachable };
         self.timeout = self.retry.handle_request(ctx.now());
         self.error = None;
@@ -375,7 +376,7 @@ impl Source {
     /// A response or heartbeat is overdue. Unless the link was down, it may still be on its way.
     fn handle_silence(&mut self, ctx: &mut Context<'_>, was_reachable: bool) {
         self.handle_absent_origin(ctx);
-        let unreachable = origin::unreachable_subject(ctx, self.kind, &self.config);
+        let unreachable = origin::unreachable_subject(ctx.facts, ctx.outside, self.kind, &self.config);
         if was_reachable && unreachable.is_none() {
             self.probe.send(ctx, &mut self.inboxes, (self.kind, &self.config), Suspicion::Silence);
             self.timeout = self.retry.handle_probe(ctx.now());

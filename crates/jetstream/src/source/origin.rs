@@ -11,12 +11,12 @@ use api::jetstream::stream::{StreamConfig, StreamSource};
 use bytes::Bytes;
 use codec::header::Builder;
 
-use super::context::Context;
 use super::hash;
 use super::message::Kind;
 use super::receipt::Receipt;
 use crate::effect::Send;
 use crate::facts::StreamFacts;
+use crate::outside::Outside;
 
 const API: &str = "$JS.API";
 const API_LEVEL: &[u8] = b"Nats-Required-Api-Level";
@@ -155,10 +155,15 @@ pub fn delete_subject(source: &StreamSource, name: &str) -> Option<Bytes> {
 }
 
 /// The subject of the request for a consumer, if no link leads to it. A link that goes down takes its queue with it.
-pub(super) fn unreachable_subject(ctx: &Context<'_>, kind: Kind, source: &StreamSource) -> Option<Bytes> {
+pub(super) fn unreachable_subject(
+    facts: &StreamFacts,
+    outside: &dyn Outside,
+    kind: Kind,
+    source: &StreamSource,
+) -> Option<Bytes> {
     source.external.as_ref()?;
-    Some(request_subject(source, &consumer_name(ctx.facts, kind, source)))
-        .filter(|subject| !ctx.outside.has_interest(subject))
+    Some(request_subject(source, &consumer_name(facts, kind, source)))
+        .filter(|subject| !outside.has_interest(subject))
 }
 
 /// A request without effect that the origin's leader answers. For an external origin it uses the subject of the

@@ -34,9 +34,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 pub use file::{
-    BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, BUSY_BYTES_DEFAULT, CHECKPOINT, Cache,
-    ClosingDisk, ColdRead, Compression, FileOptions, FileStore, Reference, ReferenceReader, References,
-    SharedDirSync, Space, WriteBack, WrittenAhead, has_returned_block,
+    BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, BUSY_BYTES_DEFAULT, CHECKPOINT, Cache, ClosingDisk, ColdRead,
+    Compression, FileOptions, FileStore, Reference, ReferenceReader, References, SharedDirSync, Space,
+    WriteBack, WrittenAhead, has_returned_block,
 };
 pub use lookahead::Lookahead;
 pub use lost_subjects::LostSubjects;
@@ -46,6 +46,10 @@ pub use snapshot::{Integrity, Pass, ReplicaStore, Snapshot};
 pub use subjects::{SubjectId, SubjectIndex};
 
 use crate::Timestamp;
+
+/// The default block size: large enough to keep files few, small enough that deleted messages free space
+/// soon.
+pub const BLOCK_BYTES_DEFAULT: u32 = 8 << 20;
 
 /// A stored message.
 #[derive(Debug, Clone, PartialEq, Eq)]

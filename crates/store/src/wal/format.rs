@@ -3,7 +3,6 @@
 use crate::crypt::{ENVELOPE_BYTES, Envelope};
 use crate::record::{self, Identity, u64_at};
 
-use super::summary::Item;
 use super::{GroupId, HardState, Record};
 
 /// Offset of the first frame.
@@ -151,6 +150,17 @@ pub(super) enum Body<'a> {
     Summary(&'a [u8]),
     /// This many zero bytes.
     Padding(usize),
+}
+
+/// One record in a summary.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Item {
+    pub(super) offset: u64,
+    /// The frame kind.
+    pub(super) kind: u8,
+    pub(super) group: GroupId,
+    /// Zero for kinds without an index.
+    pub(super) index: u64,
 }
 
 impl<'a> Body<'a> {

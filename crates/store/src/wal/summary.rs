@@ -7,24 +7,13 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use super::GroupId;
-use super::format::{Body, DATA_START};
+use super::format::{Body, DATA_START, Item};
 use crate::record::{u32_at, u64_at};
 
 /// The unit in which disks lose data. A summary never shares a page with a record that it lists.
 pub(super) const PAGE_BYTES: u64 = 4096;
 const FIXED_BYTES: usize = 16;
 const ITEM_BYTES: usize = 21;
-
-/// One record in a summary.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Item {
-    pub(super) offset: u64,
-    /// The frame kind.
-    pub(super) kind: u8,
-    pub(super) group: GroupId,
-    /// Zero for kinds without an index.
-    pub(super) index: u64,
-}
 
 /// A decoded summary.
 pub(super) struct Summary<'a> {

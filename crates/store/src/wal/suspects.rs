@@ -6,9 +6,9 @@ use std::ops::Range;
 use hashbrown::HashMap;
 
 use super::GroupId;
-use super::format::{DESCRIPTOR, HARD_STATE, RELEASED, REMOVED, RESET};
+use super::format::{DESCRIPTOR, HARD_STATE, Item, RELEASED, REMOVED, RESET};
 use super::groups::{Run, Table};
-use super::summary::{Item, Summary};
+use super::summary::Summary;
 
 /// Damaged ranges that may wait for their summaries. Beyond that the loss counts as unknown.
 const UNEXPLAINED_MAX: usize = 1024;

@@ -34,8 +34,7 @@ pub use files::closing_disk::ClosingDisk;
 pub use files::cold::ColdRead;
 pub use files::missing::has_returned_block;
 pub use files::options::{
-    BLOCK_BYTES_DEFAULT, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, BUSY_BYTES_DEFAULT, FileOptions, References,
-    SharedDirSync,
+    BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, BUSY_BYTES_DEFAULT, FileOptions, References, SharedDirSync,
 };
 pub use files::reference::{Reference, ReferenceReader, WrittenAhead};
 pub use files::shared::CHECKPOINT;

@@ -10,11 +10,9 @@ use super::cache::Cache;
 use super::space::Space;
 use crate::crypt::Keyring;
 use crate::disk::{self, Disk};
+use crate::stream::BLOCK_BYTES_DEFAULT;
 use crate::stream::file::format::chunk::Compression;
 
-/// The default block size: large enough to keep files few, small enough that deleted messages free space
-/// soon.
-pub const BLOCK_BYTES_DEFAULT: u32 = 8 << 20;
 /// The minimum block size.
 pub const BLOCK_BYTES_MIN: u32 = 4 << 10;
 /// The maximum block size, which keeps offsets within 32 bits. A block's last message may extend beyond it.
