@@ -17,7 +17,6 @@ mod replicated;
 mod retention;
 mod schedules;
 mod script;
-mod speed;
 mod steps;
 mod transfer;
 mod watchers;

@@ -10,7 +10,6 @@ mod compare;
 mod file;
 mod memory;
 mod oracle;
-mod speed;
 mod workload;
 
 /// A small generator of numbers (splitmix64).

@@ -1,5 +1,10 @@
-//! Measures the time from a publish to its ack, without disk or network. Run with `--release -- --ignored
-//! --nocapture`.
+//! Prints timings of a stream, without a network.
+//!
+//! ```text
+//! cargo test -p jetstream --release --bench stream_speed -- --ignored --nocapture --test-threads 1
+//! ```
+
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "helpers of tests")]
 
 use std::time::Instant;
 
@@ -9,18 +14,48 @@ use bytes::Bytes;
 use jetstream::consumer::Budget;
 use jetstream::effect::Effects;
 use jetstream::facts::Identity;
-use jetstream::{Publish, Request, Stream, Token};
+use jetstream::limits::Limits;
+use jetstream::{Outside, Publish, Request, Stream, Token};
 use store::Timestamp;
 use store::stream::{MemoryStore, Recovered};
 
-use crate::stream::harness::{START, World};
-
+const START: i64 = 1_767_225_600_000_000_000;
 const MESSAGES: u64 = 1_000_000;
 /// Messages of one turn.
 const TURN: u64 = 100;
 
 /// The number of unfiltered consumers without clients.
 const IDLE: u64 = 10_000;
+
+/// A server without clients, whose clock stands still.
+#[derive(Default)]
+struct World {
+    limits: Limits,
+    random: u64,
+}
+
+impl Outside for World {
+    fn now(&self) -> Timestamp {
+        Timestamp(START)
+    }
+
+    fn has_receiver(&self, _subject: &[u8], _group: &[u8]) -> bool {
+        false
+    }
+
+    fn has_interest(&self, _subject: &[u8]) -> bool {
+        false
+    }
+
+    fn random(&mut self) -> u64 {
+        self.random += 1;
+        self.random
+    }
+
+    fn limits(&self) -> &Limits {
+        &self.limits
+    }
+}
 
 /// Nanoseconds for each message.
 #[expect(clippy::disallowed_methods, reason = "a measurement reads the clock")]
@@ -35,7 +70,7 @@ fn measure(config: &StreamConfig, headers: &Bytes, subjects: u64, consumers: u64
     };
     let store = Box::new(MemoryStore::new());
     let mut stream = Stream::new(identity, config.clone(), store, Recovered::default()).unwrap();
-    let mut world = World::new();
+    let mut world = World::default();
     let mut effects = Effects::default();
     stream.lead(&mut world, &mut effects);
     for number in 0..consumers {

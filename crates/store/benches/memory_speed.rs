@@ -1,15 +1,33 @@
-//! What the store in memory takes, printed:
-//! `cargo test -p store --release --test it -- model::speed --ignored --nocapture --test-threads 1`.
+//! Prints timings of the memory store.
+//!
+//! ```text
+//! cargo test -p store --release --bench memory_speed -- --ignored --nocapture --test-threads 1
+//! ```
+
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "helpers of tests")]
 
 use std::hint::black_box;
 use std::time::Instant;
 
 use store::Timestamp;
 use store::stream::{Append, Expiry, Filter, MemoryStore, StreamStore};
-
-use crate::model::Numbers;
+use twox_hash::XxHash3_64;
 
 const MESSAGES: u64 = 1_000_000;
+
+/// Scattered numbers, the same in every run.
+struct Numbers(u64);
+
+impl Numbers {
+    fn next(&mut self) -> u64 {
+        self.0 += 1;
+        XxHash3_64::oneshot(&self.0.to_le_bytes())
+    }
+
+    fn below(&mut self, limit: u64) -> u64 {
+        self.next() % limit
+    }
+}
 
 /// Time that this thread had a processor, in nanoseconds: others may run meanwhile. It moves by milliseconds.
 fn ran() -> u64 {
