@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 
-use super::client::Client;
+use super::Client;
 use crate::base::{Life, Lifecycle};
 
 /// A rejected connection, returned so that the caller can close it.

@@ -5,9 +5,6 @@
 
 use super::{Sink, Subscription};
 
-/// Subjects that may be paused on one route connection.
-pub const PAUSED_MAX: usize = 256;
-
 /// The backpressure that a publisher has met.
 #[derive(Debug, Default)]
 pub(super) struct Stall {

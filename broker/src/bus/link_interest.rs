@@ -11,7 +11,7 @@ use routing::interest::{Announce, Audience, LOOP_PREFIX, LeafOrigin, Line, NO_CL
 use routing::leaf_permission::LeafPermissions;
 use routing::permission::Permissions;
 
-use super::link::InterestKey;
+use super::InterestKey;
 use super::{Account, Bus, Direction, Kind, Leafnode, Link, Sink, Subscription};
 use crate::base::memory_limit;
 

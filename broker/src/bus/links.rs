@@ -10,10 +10,10 @@ use protocol::error::CloseReason;
 use protocol::info::{Info, SubjectPermission};
 use tokio::sync::watch;
 
+use super::Link;
 use super::duplicates::Duplicates;
 use super::frames::{FrameHandler, Lane, PeerInfo};
 use super::layout::{Layout, Slot};
-use super::link::Link;
 use crate::base::Identity;
 use crate::bus::Account;
 

@@ -4,9 +4,7 @@
 //! only the write side of connections; handshakes and read loops belong to higher layers.
 
 pub mod accounts;
-mod api_guard;
 pub mod buffers;
-mod client;
 pub mod client_snapshot;
 mod clients;
 mod closed;
@@ -17,25 +15,25 @@ mod dispatch;
 mod domain_aliases;
 mod duplicates;
 pub mod extension;
-mod forward;
 mod frames;
 pub mod gateways;
-mod handler;
 mod inboxes;
 pub mod info;
 pub mod latency;
 mod layout;
 pub mod leafnodes;
-mod link;
 mod link_interest;
-mod link_kind;
 mod links;
+mod message;
 pub mod message_trace;
-mod mqtt_client;
+pub mod mqtt_marks;
 pub mod mqtt_memory;
 mod publisher;
 pub mod rate_limit;
+mod reply_prefix;
 pub mod request;
+mod request_info;
+mod requester;
 mod rights;
 mod routed_replies;
 mod silence;
@@ -54,28 +52,29 @@ use parking_lot::RwLock;
 use protocol::info::Info;
 use subject::InvalidSubject;
 
-pub use client::{Binding, Client, Nonce, Received};
 pub use clients::{Clients, NotAdmitted};
 pub use closed::ClosedClients;
-pub use congestion::{Congestion, PAUSED_MAX};
+pub use congestion::Congestion;
 pub use credentials::Presented;
 pub use domain_aliases::domain_aliases;
 pub use frames::{FRAME_VERSIONS, FrameHandler, Lane, PeerInfo, speaks_frames, warn_of_other_release};
-pub use handler::{Delivery, Handler, Message, Origin};
 pub use inboxes::StreamSubjects;
 pub use layout::{Layout, Slot};
-pub use link::{Agreement, InterestKey, Link, RemoteInterest};
 pub use link_interest::{CONTROL_LINE_FACTOR, Rejected, Remote};
-pub use link_kind::{Direction, Gateway, GatewayFilter, Kind, Leafnode, Role};
 pub use links::{ClusterName, Conflict, Links};
-pub use mqtt_client::{MqttClient, MqttEvent, MqttOptions};
+pub use message::Message;
 pub use protocol::peer::FRAME_BYTES_MAX;
 pub use publisher::{DeniedSubject, Envelope, HOLD_MAX, HOLD_POLL, Hold, Publisher};
 pub use rights::{Confined, Restricted};
 pub use routing::interest::{Announce, InterestObserver, Side};
 pub use routing::leaf_permission::LeafPermissions;
 pub use silence::watch_routes;
-pub use sink::{Account, Sink, Subscription, holder};
+pub use sink::client::{Binding, Client, Nonce, Received};
+pub use sink::handler::{Delivery, Handler, Origin};
+pub use sink::link::{Agreement, InterestKey, Link, PAUSED_MAX, RemoteInterest};
+pub use sink::link_kind::{Direction, Gateway, GatewayFilter, Kind, Leafnode, Role};
+pub use sink::mqtt_client::{MqttClient, MqttEvent, MqttOptions};
+pub use sink::{Account, Import, Sink, Subscription, holder};
 pub use websocket_client::{Upgraded, WebSocketClient};
 
 use crate::base::{Identity, Life, Lifecycle, Stats, memory_limit};
@@ -116,7 +115,7 @@ pub struct Bus {
     pub stream_subjects: OnceLock<Box<dyn StreamSubjects>>,
     replies: routed_replies::RoutedReplies,
     silent_routes: silence::SilentRoutes,
-    unflushed: Arc<link::Unflushed>,
+    unflushed: Arc<sink::link::Unflushed>,
     options: ArcSwap<Options>,
     info: RwLock<Info>,
     client_address: OnceLock<SocketAddr>,

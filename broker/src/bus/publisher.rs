@@ -3,11 +3,13 @@
 //! Sending appends to the receivers' buffers; [`Publisher::flush`] then writes each buffer once. Other
 //! publishers rely on that flush, so the owner must call it before it blocks.
 
+mod arrival;
 mod exporters;
 mod held_queue;
 mod holds;
 mod ingress;
 mod local;
+mod traces;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -22,14 +24,15 @@ use routing::deliver::{self, Plan, PlanCache};
 use routing::random::Random;
 use subject::InvalidSubject;
 
-use super::accounts::deliver::{Crossing, Import, requester_of};
-use super::api_guard::needs_guard;
 use super::congestion::{Congestion, Stall, is_congested, paces_consumer};
+use super::dispatch::api_guard::needs_guard;
+use super::dispatch::imports::{Crossing, requester_of};
 use super::dispatch::{Dispatch, Finished, remove_finished};
-use super::message_trace::{self, Trace};
+use super::message_trace::Trace;
+use super::reply_prefix::Prefix;
 use super::rights::Confined;
-use super::routed_replies::{INTERNAL, Prefix};
-use super::{Account, Bus, Client, Handler, Lane, Message, Origin, Sink, Subscription, sink};
+use super::routed_replies::INTERNAL;
+use super::{Account, Bus, Client, Handler, Import, Lane, Message, Origin, Sink, Subscription, sink};
 use crate::base::Tally;
 use crate::transport::flush::DirtySet;
 use crate::transport::outbound::Outbound;
@@ -192,13 +195,6 @@ impl Publisher {
     pub fn trace_refusal(&mut self, reason: &str) {
         if let Some(trace) = &mut self.trace {
             trace.record_refusal(reason);
-        }
-    }
-
-    /// Publishes the current trace.
-    pub fn end_trace(&mut self) {
-        if let Some(trace) = self.trace.take() {
-            message_trace::finish(&Arc::clone(&self.bus), self, trace);
         }
     }
 

@@ -14,10 +14,10 @@ use hashbrown::HashMap;
 use parking_lot::{Mutex, RwLock};
 use routing::leaf_permission::ROUTED_REPLY_PREFIX as START;
 
+use super::reply_prefix::{Prefix, cluster_hash, hash};
 use super::{Account, Link};
 use crate::base::clock;
 
-const HASH_LEN: usize = 6;
 /// How long a prefix is remembered. After that, the requester's interest has arrived.
 const LIFETIME: Duration = Duration::from_secs(2);
 /// Responders are spread over shards, so that most publishers find theirs empty.
@@ -27,34 +27,6 @@ const ENTRIES_MAX: usize = 8192;
 
 /// The owner of the prefixes that handlers and imports were given. No connection has this ID.
 pub(super) const INTERNAL: u64 = 0;
-
-/// The short form of a cluster name or server ID.
-pub(super) type Hash = [u8; HASH_LEN];
-/// `_GR_.<cluster hash>.<server hash>.`
-pub(super) type Prefix = [u8; START.len() + 2 * (HASH_LEN + 1)];
-
-/// Hashes a name as nats-server does.
-pub(super) fn hash(name: &str) -> Hash {
-    let short = jetstream::source::short_hash(name);
-    std::array::from_fn(|index| short.as_bytes()[index])
-}
-
-/// Takes the prefix off a subject, if it has one.
-#[inline]
-pub(super) fn split(subject: &[u8]) -> (Option<&Prefix>, &[u8]) {
-    match subject.split_first_chunk() {
-        Some((prefix, rest)) if subject.starts_with(START) && !rest.is_empty() => (Some(prefix), rest),
-        _ => (None, subject),
-    }
-}
-
-pub(super) fn cluster_hash(prefix: &Prefix) -> &[u8] {
-    &prefix[START.len()..][..HASH_LEN]
-}
-
-pub(super) fn server_hash(prefix: &Prefix) -> &[u8] {
-    &prefix[START.len() + HASH_LEN + 1..][..HASH_LEN]
-}
 
 /// This server's prefix, and the prefixes of the requests that its responders received.
 #[derive(Debug)]
@@ -160,6 +132,7 @@ mod tests {
     use routing::account::Limits;
 
     use super::*;
+    use crate::bus::reply_prefix::{server_hash, split};
 
     #[test]
     fn a_prefix_belongs_to_one_owner_and_account_and_their_number_is_bounded() {

@@ -1,6 +1,6 @@
 //! The protocol trace (`trace: true`, `-V`): every operation as a line of the log, secrets left out.
 
-use super::client::Client;
+use super::Client;
 
 /// Members of CONNECT that prove an identity.
 const SECRETS: [&str; 5] = ["pass", "auth_token", "jwt", "sig", "proxy_sig"];

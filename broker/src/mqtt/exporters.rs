@@ -9,7 +9,7 @@ use jetstream::source::short_hash;
 use super::accounts::AccountState;
 use super::message::{Owned, Publication, Stamp};
 use crate::bus::Publisher;
-use crate::bus::accounts::mqtt_copy;
+use crate::bus::mqtt_marks;
 
 /// The place of a copy.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ impl Destination {
         let stamp = Stamp { id: &self.id, server: "", user: "", allows_ttl: false };
         let stored = Publication { subject: &self.subject, ..publication }.stored(&stamp);
         let mut headers = stored.headers().to_vec();
-        mqtt_copy::remove_request_info(&mut headers);
+        mqtt_marks::remove_request_info(&mut headers);
         Owned::new(&[stored.subject()], &headers, stored.body())
     }
 }

@@ -8,7 +8,7 @@ use routing::interest::Side;
 
 use super::accounts::sublist_stats;
 use super::{PageError, count, now, signed, text};
-use crate::bus::accounts::deliver::Import;
+use crate::bus::Import;
 use crate::bus::client_snapshot::describe_subscription;
 use crate::bus::{Account, Sink, Subscription};
 use crate::report::Reporter;

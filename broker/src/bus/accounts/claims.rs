@@ -15,34 +15,11 @@ use jwt::{AccountClaims, ActivationClaims, ExportType, WeightedMapping};
 use routing::account::{Limits, Mappings};
 use subject::Transform;
 
-use super::AccountSpec;
+use super::{AccountJwt, AccountSpec};
 use crate::base::clock;
 
 /// The services that a system account exports without a claim. The wildcard must name the importer.
 const SYSTEM_EXPORTS: [&str; 2] = ["$SYS.REQ.ACCOUNT.*.CONNZ", "$SYS.REQ.ACCOUNT.*.STATZ"];
-
-/// The JWT of a resolved account. Its imports and exports have the same positions as those of the spec, where the
-/// [`SYSTEM_EXPORTS`] follow them.
-#[derive(Debug)]
-pub struct AccountJwt {
-    /// The encoded token.
-    pub token: Box<str>,
-    /// Its claims.
-    pub claims: Arc<AccountClaims>,
-    /// When this server read the token, in Unix nanoseconds.
-    pub loaded: i64,
-    /// The activation token of each import.
-    pub(super) activations: Box<[Option<Box<ActivationClaims>>]>,
-}
-
-impl AccountJwt {
-    /// The next time after `now` at which the account or one of its activation tokens starts or expires.
-    pub fn next_deadline(&self, now: i64) -> Option<i64> {
-        let activations = self.activations.iter().flatten().map(|token| (token.not_before, token.expires));
-        let periods = activations.chain([(self.claims.not_before, self.claims.expires)]);
-        periods.flat_map(|(start, end)| [start, end.saturating_add(1)]).filter(|time| *time > now).min()
-    }
-}
 
 impl AccountSpec {
     /// The spec of claims that passed validation. Mappings that fail [`check_mappings`] are left out.

@@ -11,8 +11,8 @@ use config::options::{Export, ExportKind, Import, ImportKind, Latency, ResponseT
 use hashbrown::HashMap;
 use routing::imports::{Request, Response, ServiceImport, StreamImport};
 
-use super::{AccountSpec, Entry, cycles, deliver};
-use crate::bus::{Account, Sink, Subscription, latency};
+use super::{AccountSpec, Entry, cycles};
+use crate::bus::{self, Account, Sink, Subscription, latency};
 
 /// The reason why an import is not active.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -354,5 +354,5 @@ fn authorize(
 
 pub(super) fn service_subscription(service: ServiceImport<Sink>) -> Subscription {
     let local: Box<[u8]> = service.local().into();
-    Subscription::service(Sink::Import(Arc::new(deliver::Import::Service(service))), &local)
+    Subscription::service(Sink::Import(Arc::new(bus::Import::Service(service))), &local)
 }

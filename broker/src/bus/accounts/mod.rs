@@ -7,10 +7,7 @@ mod cache;
 mod claims;
 mod cycles;
 mod default_domain;
-pub mod deliver;
 mod imports;
-pub mod mqtt_copy;
-pub(super) mod request_info;
 mod spec;
 pub mod system_imports;
 
@@ -19,14 +16,14 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 pub use cache::AccountCache;
-pub use claims::{AccountJwt, check_mappings};
+pub use claims::check_mappings;
 use config::options::{GLOBAL_ACCOUNT, Options};
 pub use imports::ImportError;
 use imports::Imports;
 use parking_lot::{Mutex, RwLock};
 use routing::account::Limits;
 use routing::interest::{Announce, Audience};
-pub use spec::AccountSpec;
+pub use spec::{AccountJwt, AccountSpec};
 
 use crate::base::clock;
 use crate::bus::Account;

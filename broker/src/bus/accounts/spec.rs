@@ -7,11 +7,35 @@ use config::options::{
     MessageTrace, Options,
 };
 use jetstream::limits::{AccountLimits, TierLimits};
+use jwt::{AccountClaims, ActivationClaims};
 use routing::account::{Limits, Mappings};
 use subject::Patterns;
 
-use super::{AccountJwt, Changes};
+use super::Changes;
 use crate::bus::{Account, message_trace};
+
+/// The JWT of a resolved account. Its imports and exports have the same positions as those of the spec, where the
+/// implicit exports of a system account follow them.
+#[derive(Debug)]
+pub struct AccountJwt {
+    /// The encoded token.
+    pub token: Box<str>,
+    /// Its claims.
+    pub claims: Arc<AccountClaims>,
+    /// When this server read the token, in Unix nanoseconds.
+    pub loaded: i64,
+    /// The activation token of each import.
+    pub(super) activations: Box<[Option<Box<ActivationClaims>>]>,
+}
+
+impl AccountJwt {
+    /// The next time after `now` at which the account or one of its activation tokens starts or expires.
+    pub fn next_deadline(&self, now: i64) -> Option<i64> {
+        let activations = self.activations.iter().flatten().map(|token| (token.not_before, token.expires));
+        let periods = activations.chain([(self.claims.not_before, self.claims.expires)]);
+        periods.flat_map(|(start, end)| [start, end.saturating_add(1)]).filter(|time| *time > now).min()
+    }
+}
 
 /// Everything that defines an account, except its users.
 #[derive(Debug, Default)]

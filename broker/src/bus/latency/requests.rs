@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::metric::{Failure, Measurement, RemoteHalf, Report};
 use crate::base::clock;
-use crate::bus::accounts::request_info::details;
+use crate::bus::requester::details;
 use crate::bus::{Account, Bus, Origin};
 
 /// Open measurements per exporting account. Further requests are not sampled.

@@ -11,7 +11,7 @@ use super::REMOTE_PREFIX;
 use super::metric::{Metric, OK, RemoteHalf, Report, time_ago};
 use crate::base::clock;
 use crate::base::convert::text;
-use crate::bus::accounts::request_info::details;
+use crate::bus::requester::details;
 use crate::bus::{Account, Bus, Origin};
 
 /// Number of recent requests whose arrival time is kept.

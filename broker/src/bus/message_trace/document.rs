@@ -9,10 +9,10 @@ use serde::Serialize;
 use crate::bus::{Kind, Link};
 
 /// `kind` of a client connection.
-pub(super) const CLIENT: u8 = 0;
+pub(in crate::bus) const CLIENT: u8 = 0;
 
 /// `kind` of a connection to another server.
-pub(super) fn kind_of(link: &Link) -> u8 {
+pub(in crate::bus) fn kind_of(link: &Link) -> u8 {
     match link.kind {
         Kind::Route => 1,
         Kind::Gateway(_) => 2,
@@ -22,35 +22,35 @@ pub(super) fn kind_of(link: &Link) -> u8 {
 
 /// One server's part of a trace.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Document {
-    pub(super) server: ServerInfo,
-    pub(super) request: Request,
+pub(in crate::bus) struct Document {
+    pub(in crate::bus) server: ServerInfo,
+    pub(in crate::bus) request: Request,
     /// Number of peers that send a document too.
     #[serde(skip_serializing_if = "is_zero")]
-    pub(super) hops: u32,
+    pub(in crate::bus) hops: u32,
     /// The ingress comes first.
-    pub(super) events: Vec<Event>,
+    pub(in crate::bus) events: Vec<Event>,
 }
 
 /// The message as it arrived.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Request {
-    pub(super) header: BTreeMap<String, Vec<String>>,
+pub(in crate::bus) struct Request {
+    pub(in crate::bus) header: BTreeMap<String, Vec<String>>,
     #[serde(rename = "msgsize")]
-    pub(super) size: usize,
+    pub(in crate::bus) size: usize,
 }
 
 #[derive(Debug, Serialize)]
-pub(super) struct Event {
+pub(in crate::bus) struct Event {
     #[serde(flatten)]
-    pub(super) step: Step,
+    pub(in crate::bus) step: Step,
     #[serde(rename = "ts")]
-    pub(super) time: Time,
+    pub(in crate::bus) time: Time,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(tag = "type")]
-pub(super) enum Step {
+pub(in crate::bus) enum Step {
     #[serde(rename = "in")]
     Ingress {
         kind: u8,
@@ -95,22 +95,22 @@ pub(super) enum Step {
 
 /// Delivery to a client or a peer.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Egress {
-    pub(super) kind: u8,
-    pub(super) cid: u64,
+pub(in crate::bus) struct Egress {
+    pub(in crate::bus) kind: u8,
+    pub(in crate::bus) cid: u64,
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(super) name: String,
+    pub(in crate::bus) name: String,
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(super) hop: String,
+    pub(in crate::bus) hop: String,
     /// Only if it differs from the ingress account.
     #[serde(rename = "acc", skip_serializing_if = "String::is_empty")]
-    pub(super) account: String,
+    pub(in crate::bus) account: String,
     #[serde(rename = "sub", skip_serializing_if = "String::is_empty")]
-    pub(super) subscription: String,
+    pub(in crate::bus) subscription: String,
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(super) queue: String,
+    pub(in crate::bus) queue: String,
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(super) error: String,
+    pub(in crate::bus) error: String,
 }
 
 fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
@@ -118,6 +118,6 @@ fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 /// The length of a value's JSON.
-pub(super) fn json_len(value: &impl Serialize) -> usize {
+pub(in crate::bus) fn json_len(value: &impl Serialize) -> usize {
     serde_json::to_vec(value).map_or(0, |json| json.len())
 }

@@ -3,22 +3,19 @@
 //! The first server checks that the sender may publish to the destination, and peers rely on that. A message that
 //! leaves this server with an active trace header must therefore have passed [`start`]; see [`disable`].
 
-mod document;
-mod egress;
+pub(super) mod document;
 mod report;
-mod trace;
+pub(super) mod trace;
 
 use std::sync::Arc;
 
 use codec::header;
 use config::options::MessageTrace;
-pub(super) use egress::{local, route};
 pub use report::Traces;
-pub(super) use report::finish;
 use routing::trace::{self as settings, DESTINATION, DISABLED, Request};
 pub use trace::Trace;
 
-pub use super::handler::{Accepted, StreamCheck, StreamVerdict};
+pub use super::sink::handler::{Accepted, StreamCheck, StreamVerdict};
 use super::{Account, Bus, Message, Origin};
 
 /// Longest `Nats-Trace-Hop` that is accepted from a peer.

@@ -1,4 +1,4 @@
-//! Completes, compresses and publishes a trace.
+//! Completes and compresses a trace.
 
 use std::io;
 use std::sync::Arc;
@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use api::event::{ServerInfo, capability};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 use super::document::{Egress, Event, Step};
 use super::trace::Trace;
 use crate::base::COMPATIBLE_VERSION;
 use crate::base::convert::{count, now};
+use crate::bus::Bus;
 use crate::bus::content_encoding::encode;
-use crate::bus::{Bus, Envelope, Publisher};
 
 /// Total size of the traces that wait for streams.
 const WAITING_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -35,46 +35,34 @@ impl Default for Traces {
     }
 }
 
-/// Publishes the trace now, or in the background once its streams have answered.
-#[cold]
-pub(in crate::bus) fn finish(bus: &Arc<Bus>, publisher: &mut Publisher, mut trace: Box<Trace>) {
-    let streams = std::mem::take(&mut trace.streams);
-    let reserve = || Arc::clone(&bus.traces.waiting).try_acquire_many_owned(count(trace.bytes())).ok();
-    let Some(permit) = (!streams.is_empty()).then(reserve).flatten() else {
-        for (index, _) in streams {
-            trace.record_verdict(index, &Err(NO_VERDICT.to_owned()));
-        }
-        return publish(bus, publisher, &mut trace);
-    };
-    let bus = Arc::clone(bus);
-    tokio::spawn(async move {
-        let deadline = Instant::now() + STREAM_TIMEOUT;
-        for (index, verdict) in streams {
-            let verdict = timeout_at(deadline, verdict).await.ok().and_then(Result::ok);
-            trace.record_verdict(index, &verdict.unwrap_or_else(|| Err(NO_VERDICT.to_owned())));
-        }
-        let mut publisher = Publisher::new(Arc::clone(&bus));
-        publish(&bus, &mut publisher, &mut trace);
-        publisher.flush();
-        drop(permit);
-    });
-}
-
-fn publish(bus: &Bus, publisher: &mut Publisher, trace: &mut Trace) {
-    if trace.omitted > 0 {
-        let error = format!("Trace is too large: {} events or headers were omitted", trace.omitted);
-        let step = Step::Egress(Egress { error, ..Egress::default() });
-        trace.document.events.push(Event { step, time: now() });
+impl Trace {
+    /// Reserves memory for waiting. Returns `None` if no stream checks the message, or too many traces wait already.
+    pub(in crate::bus) fn reserve_wait(&self, bus: &Bus) -> Option<OwnedSemaphorePermit> {
+        let reserve = || Arc::clone(&bus.traces.waiting).try_acquire_many_owned(count(self.bytes())).ok();
+        (!self.streams.is_empty()).then(reserve).flatten()
     }
-    trace.document.server = server_info(bus);
-    let json = serde_json::to_vec(&trace.document).map_err(io::Error::from);
-    match json.and_then(|json| encode(json, trace.encoding)) {
-        Ok((headers, payload)) => {
-            let to = &trace.destination;
-            publisher
-                .send(&trace.account, &Envelope { to, subject: to, reply: None, headers, payload: &payload });
+
+    /// Records the verdicts of the streams that answer in time.
+    pub(in crate::bus) async fn await_streams(&mut self) {
+        let deadline = Instant::now() + STREAM_TIMEOUT;
+        for (index, verdict) in std::mem::take(&mut self.streams) {
+            let verdict = timeout_at(deadline, verdict).await.ok().and_then(Result::ok);
+            self.record_verdict(index, &verdict.unwrap_or_else(|| Err(NO_VERDICT.to_owned())));
         }
-        Err(error) => tracing::error!("Cannot encode a trace in account {:?}: {error}", trace.account.name()),
+    }
+
+    /// Completes the document, and returns the headers and payload of its message.
+    pub(in crate::bus) fn encode(&mut self, bus: &Bus) -> io::Result<(&'static [u8], Vec<u8>)> {
+        for (index, _) in std::mem::take(&mut self.streams) {
+            self.record_verdict(index, &Err(NO_VERDICT.to_owned()));
+        }
+        if self.omitted > 0 {
+            let error = format!("Trace is too large: {} events or headers were omitted", self.omitted);
+            let step = Step::Egress(Egress { error, ..Egress::default() });
+            self.document.events.push(Event { step, time: now() });
+        }
+        self.document.server = server_info(bus);
+        encode(serde_json::to_vec(&self.document)?, self.encoding)
     }
 }
 

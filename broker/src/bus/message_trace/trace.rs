@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use super::document::{CLIENT, Document, Event, Step, json_len, kind_of};
 use crate::base::convert::{now, text};
-use crate::bus::handler::{StreamCheck, StreamVerdict};
+use crate::bus::sink::handler::{StreamCheck, StreamVerdict};
 use crate::bus::{Account, Bus, Message, Origin};
 
 /// A document is limited to `max_payload`, but within these bounds.
@@ -24,16 +24,16 @@ const HEADER_SYNTAX_BYTES: usize = 4;
 /// The events of one message so far.
 #[derive(Debug)]
 pub struct Trace {
-    pub(super) account: Arc<Account>,
-    pub(super) destination: Vec<u8>,
+    pub(in crate::bus) account: Arc<Account>,
+    pub(in crate::bus) destination: Vec<u8>,
     /// The subject that leads to `destination` from the account that the message is in now.
     pub(in crate::bus) return_subject: Vec<u8>,
-    pub(super) encoding: Option<Encoding>,
-    pub(super) document: Document,
+    pub(in crate::bus) encoding: Option<Encoding>,
+    pub(in crate::bus) document: Document,
     /// Streams that have yet to answer, with the index of their event.
-    pub(super) streams: Vec<(usize, oneshot::Receiver<StreamVerdict>)>,
+    pub(in crate::bus) streams: Vec<(usize, oneshot::Receiver<StreamVerdict>)>,
     /// Events and headers that did not fit.
-    pub(super) omitted: usize,
+    pub(in crate::bus) omitted: usize,
     is_only: bool,
     /// This server's position in the trace; empty on the first server.
     hop: String,
@@ -42,7 +42,7 @@ pub struct Trace {
 }
 
 impl Trace {
-    pub(super) fn new(
+    pub(in crate::bus) fn new(
         bus: &Bus,
         account: &Arc<Account>,
         origin: Origin<'_>,
@@ -116,7 +116,7 @@ impl Trace {
     }
 
     /// The `Nats-Trace-Hop` of the next copy for a peer.
-    pub(super) fn next_hop(&self) -> String {
+    pub(in crate::bus) fn next_hop(&self) -> String {
         let separator = if self.hop.is_empty() { "" } else { "." };
         format!("{}{separator}{}", self.hop, self.document.hops + 1)
     }
@@ -154,7 +154,7 @@ impl Trace {
     }
 
     /// Records that a stream received the message. Its verdict is added before the trace is sent.
-    pub(super) fn record_stream(&mut self, check: StreamCheck) {
+    pub(in crate::bus) fn record_stream(&mut self, check: StreamCheck) {
         let (subject, error) = (String::new(), String::new());
         if self.record(Step::Stream { stream: check.stream, subject, no_interest: false, error }) {
             self.streams.push((self.document.events.len() - 1, check.verdict));
@@ -162,7 +162,7 @@ impl Trace {
     }
 
     /// Completes the event of a stream.
-    pub(super) fn record_verdict(&mut self, index: usize, verdict: &StreamVerdict) {
+    pub(in crate::bus) fn record_verdict(&mut self, index: usize, verdict: &StreamVerdict) {
         let event = &mut self.document.events[index];
         let Step::Stream { subject, no_interest, error, .. } = &mut event.step else { return };
         event.time = now();
@@ -182,7 +182,7 @@ impl Trace {
     }
 
     /// Records an event if it fits. An eighth of the document is kept for peers and the verdicts of streams.
-    pub(super) fn record(&mut self, step: Step) -> bool {
+    pub(in crate::bus) fn record(&mut self, step: Step) -> bool {
         let is_route = matches!(&step, Step::Egress(egress) if egress.kind != CLIENT);
         self.record_within(step, self.bytes_max - if is_route { 0 } else { self.bytes_max / 8 })
     }
@@ -206,6 +206,6 @@ impl Trace {
 }
 
 /// Cuts a text to [`TEXT_BYTES_MAX`].
-pub(super) fn short(text: &str) -> String {
+pub(in crate::bus) fn short(text: &str) -> String {
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
 }

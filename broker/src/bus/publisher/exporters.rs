@@ -5,7 +5,7 @@ use std::sync::Arc;
 use routing::random::Random;
 
 use super::Publisher;
-use crate::bus::accounts::deliver::HOPS_MAX;
+use crate::bus::dispatch::imports::HOPS_MAX;
 use crate::bus::rights::service_of;
 use crate::bus::{Account, Subscription};
 

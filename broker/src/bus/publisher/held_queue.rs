@@ -15,11 +15,11 @@ use protocol::peer::Queues;
 use routing::interest::count_ended_holds;
 
 use super::Publisher;
+use super::arrival::Addressing;
 use super::holds::{HOLD_MAX, HOLD_POLL, Publication, Sender};
-use super::ingress::Addressing;
 use crate::base::clock;
 use crate::bus::message_trace::Trace;
-use crate::bus::routed_replies::Prefix;
+use crate::bus::reply_prefix::Prefix;
 use crate::bus::{Account, Bus, Client, Link, Message, holder};
 
 /// The memory for the held messages of one sender.

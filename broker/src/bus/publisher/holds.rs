@@ -10,8 +10,8 @@ use routing::interest::{HoldScope, has_any_hold};
 use routing::random::Random;
 
 use super::Publisher;
-use super::ingress::Addressing;
-use crate::bus::accounts::deliver::HOPS_MAX;
+use super::arrival::Addressing;
+use crate::bus::dispatch::imports::HOPS_MAX;
 use crate::bus::message_trace::Trace;
 use crate::bus::rights::service_of;
 use crate::bus::{Account, Client, Link, Message, Origin, Role, Subscription};

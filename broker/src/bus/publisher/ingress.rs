@@ -2,22 +2,21 @@
 
 use std::sync::Arc;
 
-use protocol::peer::{self, Queues, ack_reply, server_reply};
+use protocol::peer::{self, ack_reply, server_reply};
 use routing::account::Mapped;
 use routing::deliver::{self, REPLICATION_PREFIX, Source};
 use routing::leaf_permission::ROUTED_REPLY_PREFIX;
 use routing::session::client::is_reserved_subject;
 
 use super::Publisher;
+use super::arrival::{Addressing, Arrival};
 use super::holds::{Publication, Sender};
-use crate::bus::accounts::deliver::Crossing;
-use crate::bus::accounts::request_info;
-use crate::bus::api_guard::needs_guard;
 use crate::bus::dispatch::Dispatch;
+use crate::bus::dispatch::api_guard::needs_guard;
+use crate::bus::dispatch::imports::Crossing;
 use crate::bus::message_trace::{self, Start, Trace};
 use crate::bus::rights::Confined;
-use crate::bus::routed_replies::{self, Prefix};
-use crate::bus::{Account, Leafnode, Link, Message, Origin, Restricted, latency};
+use crate::bus::{Account, Leafnode, Link, Message, Origin, Restricted, latency, reply_prefix, requester};
 
 /// A subject that a leafnode may not publish to. Its message was dropped.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,64 +25,6 @@ pub enum DeniedSubject {
     Message(Vec<u8>),
     /// The destination of its trace.
     Trace(Vec<u8>),
-}
-
-/// A peer's message, with the prefixes and the stored subject taken out of its subjects.
-#[derive(Clone, Copy)]
-pub(super) struct Arrival<'a> {
-    message: Message<'a>,
-    routed_by: &'a [u8],
-    /// Set for a response that is addressed to a server.
-    subject_prefix: Option<&'a Prefix>,
-    reply_prefix: Option<&'a Prefix>,
-    /// The queue groups to serve; `None` for all.
-    queues: Option<Queues<'a>>,
-}
-
-/// The parts of an [`Arrival`] that the messages of clients lack.
-#[derive(Clone, Copy)]
-pub(super) struct Addressing<'a> {
-    pub(super) subject_prefix: Option<&'a Prefix>,
-    pub(super) reply_prefix: Option<&'a Prefix>,
-    pub(super) queues: Option<Queues<'a>>,
-}
-
-impl<'a> Addressing<'a> {
-    #[inline(always)]
-    pub(super) fn of(self, message: Message<'a>, routed_by: &'a [u8]) -> Arrival<'a> {
-        let Self { subject_prefix, reply_prefix, queues } = self;
-        Arrival { message, routed_by, subject_prefix, reply_prefix, queues }
-    }
-}
-
-impl<'a> Arrival<'a> {
-    #[inline]
-    fn new(received: &peer::Message<'a>) -> Self {
-        let (subject_prefix, routed_by) = routed_replies::split(received.subject);
-        let (reply_prefix, reply) = match received.reply.map(routed_replies::split) {
-            Some((prefix, reply)) => (prefix, Some(reply)),
-            None => (None, None),
-        };
-        let (subject, reply) = match reply.and_then(ack_reply::split) {
-            Some((ack, stored_subject)) => (stored_subject, Some(ack)),
-            None => (routed_by, reply),
-        };
-        let message = Message { subject, reply, header_len: received.header_len, payload: received.payload };
-        Self { message, routed_by, subject_prefix, reply_prefix, queues: Some(received.queues) }
-    }
-
-    #[inline]
-    fn serves(&self, group: &[u8]) -> bool {
-        self.queues.is_none_or(|mut names| names.any(|name| name == group))
-    }
-
-    /// The message under the subject that a mapping chose. The peer knew only the mapping's source, so it cannot
-    /// have named the queue groups of the destination.
-    fn mapped(self, to: &'a [u8]) -> Self {
-        let subject = if self.message.subject == self.routed_by { to } else { self.message.subject };
-        let queues = self.queues.filter(|names| !names.is_empty());
-        Self { message: Message { subject, ..self.message }, routed_by: to, queues, ..self }
-    }
 }
 
 impl Publisher {
@@ -175,7 +116,7 @@ impl Publisher {
         if link.solicited || leaf.permits(|permissions| permissions.may_publish(stored_subject)) {
             return self.send_from_leaf_slowly((link, leaf), arrival);
         }
-        let (payload, header_len) = request_info::mark(&arrival.message, Origin::Leafnode(link));
+        let (payload, header_len) = requester::mark(&arrival.message, Origin::Leafnode(link));
         let message = Message { header_len, payload: &payload, ..arrival.message };
         self.send_from_leaf_slowly((link, leaf), Arrival { message, ..arrival })
     }
@@ -378,7 +319,7 @@ impl Publisher {
         }
         // If the requester's server is gone, its client may have moved to another one.
         if !matches!(origin, Origin::Route(_))
-            && let Some(route) = bus.links.by_hash(routed_replies::server_hash(prefix), account.name())
+            && let Some(route) = bus.links.by_hash(reply_prefix::server_hash(prefix), account.name())
         {
             return self.with_dispatch(account, message, arrival.routed_by, origin, |_, _, dispatch| {
                 let (payload, header_len) = (arrival.message.payload, arrival.message.header_len);

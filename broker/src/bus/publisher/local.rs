@@ -5,7 +5,7 @@ use std::sync::Arc;
 use routing::deliver::{Deliver, RouteTarget};
 
 use super::Publisher;
-use crate::bus::link_kind::Kind;
+use crate::bus::Kind;
 use crate::bus::{Account, Message, Origin, Sink, Subscription};
 
 fn is_client(subscription: &&Arc<Subscription>) -> bool {

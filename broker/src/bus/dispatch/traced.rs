@@ -6,11 +6,11 @@ use codec::header;
 use routing::deliver::Deliver;
 use routing::trace::HOP;
 
-use super::document::{CLIENT, Egress, Step, kind_of};
-use super::trace::{Trace, short};
+use super::Dispatch;
 use crate::base::convert::text;
-use crate::bus::dispatch::Dispatch;
-use crate::bus::{Client, Delivery, Handler, Link, Message, Sink, Subscription};
+use crate::bus::message_trace::document::{CLIENT, Egress, Step, kind_of};
+use crate::bus::message_trace::trace::{Trace, short};
+use crate::bus::{Client, Delivery, Handler, Link, Message, Sink, Subscription, message_trace};
 
 // Tools may match these texts, so they are the same as nats-server's.
 const NO_ECHO: &str = "Not delivered because of no echo";
@@ -25,7 +25,7 @@ const UNSUPPORTED: &str =
 
 /// Delivers to a client or a handler. `pattern` is the subscription's subject in the account where it matched.
 /// `imported` says whether the message crossed a service import.
-pub(in crate::bus) fn local(
+pub(super) fn local(
     dispatch: &mut Dispatch<'_>,
     trace: &mut Trace,
     (subscription, pattern): (&Arc<Subscription>, &[u8]),
@@ -83,7 +83,7 @@ fn to_handler(
     imported: bool,
 ) -> bool {
     // A stored message must not be traced again when a consumer delivers it.
-    let (payload, header_len) = super::disable(&dispatch.message);
+    let (payload, header_len) = message_trace::disable(&dispatch.message);
     let message = Message { header_len, payload: &payload, ..dispatch.message };
     let delivery = Delivery { message, routed_by: dispatch.routed_by, origin: dispatch.origin, imported };
     if let Some(check) = handler.check(&delivery) {
@@ -97,7 +97,7 @@ fn to_handler(
 }
 
 /// Forwards to a peer, which traces its part. A trace-only message is forwarded too.
-pub(in crate::bus) fn route(
+pub(super) fn route(
     dispatch: &mut Dispatch<'_>,
     trace: &mut Trace,
     link: &Arc<Link>,
@@ -121,7 +121,7 @@ pub(in crate::bus) fn route(
         (false, String::new(), UNSUPPORTED_ONLY)
     } else {
         // The peer's streams would store the header as it is.
-        let (payload, header_len) = super::disable(&message);
+        let (payload, header_len) = message_trace::disable(&message);
         let is_sent = dispatch.with_payload(&payload, header_len).forward(link, queues);
         (is_sent, String::new(), if is_sent { UNSUPPORTED } else { CLOSED })
     };

@@ -13,10 +13,9 @@ use protocol::peer::ack_reply;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use super::Message;
-use super::accounts::{mqtt_copy, request_info};
-use super::mqtt_memory::{Memory, Share};
 use crate::base::{Tally, clock};
+use crate::bus::mqtt_memory::{Memory, Share};
+use crate::bus::{Message, mqtt_marks, request_info};
 use crate::transport::outbound::{Appended, Outbound};
 
 /// Bytes of held messages from which publishers are slowed down.
@@ -112,7 +111,7 @@ impl MqttClient {
     /// Delivers a message with QoS 0. A SID starts with its subscription's subject. Returns `None` if the
     /// subscription does not get the message this way.
     #[inline(never)]
-    pub(super) fn deliver(
+    pub(in crate::bus) fn deliver(
         &self,
         out: &Outbound,
         sid: &[u8],
@@ -127,7 +126,7 @@ impl MqttClient {
         // A message that crossed an import may have no stored copy in this account.
         if headers::qos(message.headers()) != Qos::AtMostOnce
             && self.state.lock().with_consumer.contains(sid)
-            && mqtt_copy::has_copy(message)
+            && mqtt_marks::has_copy(message)
         {
             return None;
         }
@@ -263,7 +262,7 @@ impl MqttClient {
     }
 
     /// The equivalent of an `-ERR` that closes the connection.
-    pub(super) fn refusal(&self, text: &str, reason: CloseReason) -> Vec<u8> {
+    pub(in crate::bus) fn refusal(&self, text: &str, reason: CloseReason) -> Vec<u8> {
         use CloseReason::{MaximumAccountConnectionsExceeded, MaximumConnectionsExceeded};
         let code = match reason {
             _ if self.encoder().is_5() || self.encoder.get().is_none() => None,

@@ -13,16 +13,17 @@ use protocol::peer::{FRAME_BYTES_MAX, Link as LinkKind, ack_reply};
 use routing::interest::{Announce, Line};
 use routing::permission::Permissions;
 
-use super::congestion::PAUSED_MAX;
-use super::frames::Lane;
-use super::layout::{Layout, Slot};
+use super::client::Received;
 use super::link_kind::{Gateway, Kind, Leafnode};
-use super::routed_replies::{self, Hash, Prefix};
+use super::{Account, Subscription};
 use crate::base::clock;
-use crate::bus::{Account, Message, Received, Subscription};
+use crate::bus::reply_prefix::{self, Hash, Prefix};
+use crate::bus::{Lane, Layout, Message, Slot};
 use crate::transport::flush::DirtySet;
 use crate::transport::outbound::{Appended, Outbound, Sent};
 
+/// Subjects that may be paused on one route connection.
+pub const PAUSED_MAX: usize = 256;
 /// Room in a line for its sizes and separators.
 const LINE_SYNTAX_BYTES: usize = 32;
 
@@ -93,25 +94,25 @@ impl Agreement {
 
 /// A message as it is written for a peer.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Outgoing<'a> {
-    pub(super) account: &'a str,
+pub(in crate::bus) struct Outgoing<'a> {
+    pub(in crate::bus) account: &'a str,
     /// For a route, the cluster of the leafnode that published it.
-    pub(super) origin: Option<&'a [u8]>,
-    /// For a route, the [client](super::worker) that has sent this pull request.
-    pub(super) worker: Option<&'a [u8]>,
-    pub(super) subject_prefix: Option<&'a Prefix>,
-    pub(super) subject: &'a [u8],
-    pub(super) reply_prefix: Option<&'a Prefix>,
-    pub(super) reply: Option<&'a [u8]>,
+    pub(in crate::bus) origin: Option<&'a [u8]>,
+    /// For a route, the [client](crate::bus::worker) that has sent this pull request.
+    pub(in crate::bus) worker: Option<&'a [u8]>,
+    pub(in crate::bus) subject_prefix: Option<&'a Prefix>,
+    pub(in crate::bus) subject: &'a [u8],
+    pub(in crate::bus) reply_prefix: Option<&'a Prefix>,
+    pub(in crate::bus) reply: Option<&'a [u8]>,
     /// See [`ack_reply`].
-    pub(super) stored_subject: Option<&'a [u8]>,
-    pub(super) header_len: usize,
-    pub(super) payload: &'a [u8],
+    pub(in crate::bus) stored_subject: Option<&'a [u8]>,
+    pub(in crate::bus) header_len: usize,
+    pub(in crate::bus) payload: &'a [u8],
 }
 
 impl<'a> Outgoing<'a> {
     #[inline]
-    pub(super) fn new(account: &'a str, message: &Message<'a>, routed_by: &'a [u8]) -> Self {
+    pub(in crate::bus) fn new(account: &'a str, message: &Message<'a>, routed_by: &'a [u8]) -> Self {
         let Message { subject, reply, header_len, payload } = *message;
         let is_stored =
             reply.is_some_and(|reply| reply.starts_with(ack_reply::PREFIX)) && routed_by != subject;
@@ -140,19 +141,19 @@ impl<'a> Outgoing<'a> {
 
 /// The links that have buffered changes of interest. A flush visits only these, however many links there are.
 #[derive(Debug, Default)]
-pub(super) struct Unflushed {
+pub(in crate::bus) struct Unflushed {
     is_used: AtomicBool,
     links: Mutex<Vec<Weak<Link>>>,
 }
 
 impl Unflushed {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(in crate::bus) fn is_empty(&self) -> bool {
         !self.is_used.load(Relaxed)
     }
 
     /// Moves the links into a set that is about to be flushed.
     #[inline]
-    pub(super) fn drain_into(&self, dirty: &mut DirtySet) {
+    pub(in crate::bus) fn drain_into(&self, dirty: &mut DirtySet) {
         if !self.is_used.load(Relaxed) {
             return;
         }
@@ -200,13 +201,13 @@ pub struct Link {
     /// The description in the peer's `WORKER` line, while the message after it is delivered. Otherwise it is empty.
     pub worker: Mutex<Vec<u8>>,
     /// Set under the lock of `interest`, which then stays empty.
-    pub(super) is_detached: AtomicBool,
+    pub(in crate::bus) is_detached: AtomicBool,
     /// The hash of a route's server ID or of a gateway's name, as routed replies have it.
-    pub(super) hash: Hash,
+    pub(in crate::bus) hash: Hash,
     /// The longest line that the peer is assumed to accept. A longer one would close the connection.
-    pub(super) line_max: AtomicUsize,
+    pub(in crate::bus) line_max: AtomicUsize,
     /// The backlog at which a change of interest closes the link. The initial interest has no such limit.
-    pub(super) interest_backlog_max: AtomicUsize,
+    pub(in crate::bus) interest_backlog_max: AtomicUsize,
     has_reported_long_line: AtomicBool,
     unflushed: OnceLock<(Arc<Unflushed>, Weak<Self>)>,
     /// A route's import (`publish`) and export (`subscribe`) permissions.
@@ -214,7 +215,7 @@ pub struct Link {
     /// Whether they deny any export. Without that, forwarding a message takes no lock.
     denies_exports: AtomicBool,
     /// Set while new permissions are applied. Interest that ends meanwhile may have been announced under the old ones.
-    pub(super) are_permissions_changing: AtomicBool,
+    pub(in crate::bus) are_permissions_changing: AtomicBool,
     /// Subjects whose receivers on the peer are congested.
     paused: RwLock<Vec<Paused>>,
     has_paused: AtomicBool,
@@ -233,7 +234,7 @@ impl Link {
             id,
             kind: Kind::Route,
             is_detached: AtomicBool::new(false),
-            hash: routed_replies::hash(&agreement.peer_id),
+            hash: reply_prefix::hash(&agreement.peer_id),
             line_max: AtomicUsize::new(usize::MAX),
             interest_backlog_max: AtomicUsize::new(usize::MAX),
             has_reported_long_line: AtomicBool::new(false),
@@ -270,7 +271,7 @@ impl Link {
         match &mut kind {
             Kind::Route => {}
             Kind::Leafnode(leaf) => Arc::make_mut(&mut leaf.origin).link = self.id,
-            Kind::Gateway(gateway) => self.hash = routed_replies::hash(&gateway.name),
+            Kind::Gateway(gateway) => self.hash = reply_prefix::hash(&gateway.name),
         }
         Self { kind, ..self }
     }
@@ -310,7 +311,7 @@ impl Link {
     }
 
     /// Restricts what interest crosses a route, and returns the old rules. Once the route is attached, use
-    /// [`super::Bus::set_route_permissions`].
+    /// [`crate::bus::Bus::set_route_permissions`].
     pub fn set_permissions(&self, permissions: Option<Arc<Permissions>>) -> Option<Arc<Permissions>> {
         let mut current = self.permissions.write();
         let denies_exports = permissions.as_ref().is_some_and(|new| !new.subscribe.deny.is_empty());
@@ -331,7 +332,7 @@ impl Link {
     /// Whether a message may be sent for plain subscribers, or for one queue group. A peer's wildcard interest is
     /// accepted even if it covers denied subjects, so each message is checked.
     #[inline]
-    pub(super) fn may_send(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
+    pub(in crate::bus) fn may_send(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
         match &self.kind {
             Kind::Route => !self.denies_exports.load(Relaxed) || !self.denies_export(subject, queue),
             Kind::Leafnode(leaf) => leaf.may_send(subject, queue),
@@ -348,12 +349,16 @@ impl Link {
     }
 
     /// Makes the link add itself to `unflushed` whenever it buffers interest.
-    pub(super) fn queue_flushes_in(self: &Arc<Self>, unflushed: &Arc<Unflushed>) {
+    pub(in crate::bus) fn queue_flushes_in(self: &Arc<Self>, unflushed: &Arc<Unflushed>) {
         self.unflushed.get_or_init(|| (Arc::clone(unflushed), Arc::downgrade(self)));
     }
 
     /// Buffers a line of interest, without checking permissions.
-    pub(super) fn write_interest(&self, account: &str, Line { origin, subject, queue, count }: Line<'_>) {
+    pub(in crate::bus) fn write_interest(
+        &self,
+        account: &str,
+        Line { origin, subject, queue, count }: Line<'_>,
+    ) {
         let length = account.len() + origin.len() + subject.len() + queue.map_or(0, <[u8]>::len);
         if length + LINE_SYNTAX_BYTES > self.line_max.load(Relaxed) {
             return self.report_long_line(account, subject);
@@ -381,7 +386,7 @@ impl Link {
     }
 
     #[inline]
-    pub(super) fn write(&self, outgoing: &Outgoing<'_>, queues: &[&[u8]]) -> Appended {
+    pub(in crate::bus) fn write(&self, outgoing: &Outgoing<'_>, queues: &[&[u8]]) -> Appended {
         if outgoing.subject_prefix.is_some() || outgoing.reply_prefix.is_some() {
             return self.write_prefixed(outgoing, queues);
         }
@@ -462,7 +467,7 @@ impl Link {
 
     /// Whether the peer has paused this literal subject.
     #[inline]
-    pub(super) fn is_paused(&self, account: &str, literal: &[u8]) -> bool {
+    pub(in crate::bus) fn is_paused(&self, account: &str, literal: &[u8]) -> bool {
         let covers =
             |(name, pattern): &Paused| **name == *account.as_bytes() && subject::matches(literal, pattern);
         self.has_paused.load(Relaxed) && self.paused.read().iter().any(covers)
@@ -474,12 +479,12 @@ impl Link {
     }
 
     /// Whether frames can be sent now.
-    pub(super) fn accepts_frames(&self) -> bool {
+    pub(in crate::bus) fn accepts_frames(&self) -> bool {
         self.agreement.speaks_frames && self.ready.load(Ordering::Acquire) && !self.out.is_closing()
     }
 
     /// Buffers a frame, unless it is too large or the backlog exceeds the lane's limit.
-    pub(super) fn send_frame(&self, lane: Lane<'_>, parts: &[&[u8]]) -> bool {
+    pub(in crate::bus) fn send_frame(&self, lane: Lane<'_>, parts: &[&[u8]]) -> bool {
         let size = parts.iter().map(|part| part.len()).sum();
         let pending_max = self.out.limits().pending_max;
         let backlog_max = if lane == Lane::Control { pending_max } else { pending_max / 2 };

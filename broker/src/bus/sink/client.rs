@@ -13,9 +13,11 @@ use routing::domain::DomainAliases;
 use routing::permission::{Permissions, Responses};
 use routing::session::client::{Settings, Subscriptions};
 
-use super::credentials::{Presented, UserJwt};
-use super::sink::{Account, Sink};
+use super::mqtt_client::MqttClient;
+use super::{Account, Sink};
 use crate::base::clock;
+use crate::bus::credentials::{Presented, UserJwt};
+use crate::bus::{WebSocketClient, domain_aliases};
 use crate::transport::outbound::Outbound;
 
 /// The result of authentication. Replaced as a whole when a reload changes permissions.
@@ -41,7 +43,7 @@ impl Binding {
     /// The JetStream domains to which the user's permissions for the plain subjects extend.
     pub fn domain_aliases(&self, options: &Options) -> DomainAliases {
         match self.permissions {
-            Some(_) => super::domain_aliases(options, self.account.name()),
+            Some(_) => domain_aliases(options, self.account.name()),
             None => DomainAliases::default(),
         }
     }
@@ -73,7 +75,7 @@ pub struct Identity {
     /// The handshake came before INFO.
     pub tls_first: bool,
     /// Set if the client connected over WebSocket.
-    pub websocket: Option<Box<super::WebSocketClient>>,
+    pub websocket: Option<Box<WebSocketClient>>,
     /// Kept for re-authentication after a reload.
     pub credentials: Option<Arc<Presented>>,
 }
@@ -128,9 +130,9 @@ pub struct Client {
     /// Details from CONNECT and TLS.
     pub identity: Mutex<Identity>,
     /// Set if the client speaks MQTT.
-    pub mqtt: Option<Box<super::MqttClient>>,
-    /// Its description as a [worker](super::worker), from its first pull request on.
-    pub(super) worker: OnceLock<Box<[u8]>>,
+    pub mqtt: Option<Box<MqttClient>>,
+    /// Its description as a [worker](crate::bus::worker), from its first pull request on.
+    pub(in crate::bus) worker: OnceLock<Box<[u8]>>,
     binding: Mutex<Option<Arc<Binding>>>,
     /// Incremented with each new binding, so that the read task can detect changes without a lock.
     binding_epoch: AtomicU32,

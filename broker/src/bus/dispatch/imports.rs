@@ -11,21 +11,21 @@ use api::event::ClientInfo;
 use codec::header;
 use protocol::peer::server_reply;
 use routing::deliver::{self, Deliver, Plan, Source};
-use routing::imports::{Import as RoutingImport, Response, Shadow};
+use routing::imports::{Response, Shadow};
 use routing::random::Random;
 use routing::trace::DESTINATION;
 
-use super::{mqtt_copy, request_info};
+use super::api_guard::needs_guard;
+use super::{Dispatch, mqtt_copy, traced};
 use crate::base::clock;
-use crate::bus::api_guard::needs_guard;
-use crate::bus::dispatch::Dispatch;
 use crate::bus::latency::{self, Failure, Measurement};
 use crate::bus::message_trace::{self, Trace};
 use crate::bus::routed_replies::INTERNAL;
-use crate::bus::{Account, Confined, Link, Message, Origin, Sink, Subscription, rights};
+use crate::bus::{
+    Account, Confined, Import, Link, Message, Origin, Sink, Subscription, mqtt_marks, request_info,
+    requester, rights,
+};
 
-/// An import with the broker's sink type.
-pub type Import = RoutingImport<Sink>;
 /// A service of another account, as this server holds it.
 type ServiceImport = routing::imports::ServiceImport<Sink>;
 
@@ -111,7 +111,7 @@ impl<'c, 'd> Crossing<'c, 'd> {
         self.via.is_none_or(|hop| {
             hop.info.is_some()
                 && message.reply.is_none()
-                && mqtt_copy::has_mqtt_header(message)
+                && mqtt_marks::has_mqtt_header(message)
                 && matches!(import, Import::Shadow(shadow) if !matches!(shadow.original().sink, Sink::Import(_)))
         })
     }
@@ -212,7 +212,7 @@ impl<'c, 'd> Crossing<'c, 'd> {
         reply: Option<&[u8]>,
     ) -> (bool, ClientInfo) {
         let share = self.via.map_or(service.share, |hop| hop.share);
-        let asks = request_info::Request {
+        let asks = requester::Request {
             importer: importer.name(),
             subject,
             reply,
@@ -222,8 +222,8 @@ impl<'c, 'd> Crossing<'c, 'd> {
         };
         let Dispatch { origin, bus, .. } = *self.dispatch;
         let is_local = matches!(origin, Origin::Client(_) | Origin::Leafnode(_));
-        let requester = is_local.then_some(request_info::Requester { origin, bus });
-        (share, request_info::describe(requester, self.via.and_then(|hop| hop.info), &asks))
+        let requester = is_local.then_some(requester::Requester { origin, bus });
+        (share, requester::describe(requester, self.via.and_then(|hop| hop.info), &asks))
     }
 
     /// Starts a latency measurement if the export asks for one of this request.
@@ -243,8 +243,7 @@ impl<'c, 'd> Crossing<'c, 'd> {
         let headers = settings.sampling.select(message.headers(), random).filter(|_| is_measurable)?;
         // A client of an earlier account in a chain has not agreed to this import's `share`.
         let is_shared = service.share && self.via.is_none_or(|hop| hop.share);
-        let requester =
-            if is_shared { request_info::details(bus, *origin) } else { request_info::brief(*origin) };
+        let requester = if is_shared { requester::details(bus, *origin) } else { requester::brief(*origin) };
         let requester = requester
             .unwrap_or_else(|| ClientInfo { account: importer.name().to_owned(), ..ClientInfo::default() });
         Some(Measurement {
@@ -335,7 +334,7 @@ impl<'c, 'd> Crossing<'c, 'd> {
         let Some(trace) = self.trace.as_deref_mut() else { return there.local(&original) };
         trace.record_stream_export(&importer, &mapped);
         if shadow.allows_trace() {
-            return message_trace::local(&mut there, trace, (&original, pattern), false);
+            return traced::local(&mut there, trace, (&original, pattern), false);
         }
         if trace.is_only() {
             return true;
@@ -376,7 +375,7 @@ impl Deliver<Sink> for Crossing<'_, '_> {
         match (&subscription.sink, self.trace.as_deref_mut()) {
             (Sink::Import(import), _) => self.import(import, &subscription.subject),
             (_, Some(trace)) => {
-                message_trace::local(self.dispatch, trace, (subscription, &subscription.subject), is_imported)
+                traced::local(self.dispatch, trace, (subscription, &subscription.subject), is_imported)
             }
             (Sink::Handler(handler), None) => self.dispatch.offer(&**handler, is_imported),
             (_, None) => self.dispatch.local(subscription),
@@ -390,7 +389,7 @@ impl Deliver<Sink> for Crossing<'_, '_> {
             Sink::Client(_) | Sink::Handler(_) => return false,
         };
         match self.trace.as_deref_mut() {
-            Some(trace) => message_trace::route(self.dispatch, trace, link, queues),
+            Some(trace) => traced::route(self.dispatch, trace, link, queues),
             None => self.dispatch.forward_untraced(link, queues),
         }
     }

@@ -41,7 +41,7 @@ pub enum Role {
 pub struct Leafnode {
     /// The local account.
     pub account: Arc<Account>,
-    pub(super) origin: Arc<LeafOrigin>,
+    pub(in crate::bus) origin: Arc<LeafOrigin>,
     is_isolated: bool,
     remote_account: OnceLock<Box<str>>,
     user: OnceLock<Box<str>>,
@@ -104,11 +104,11 @@ impl Leafnode {
         self.user.get_or_init(|| name.into());
     }
 
-    pub(super) fn user(&self) -> &str {
+    pub(in crate::bus) fn user(&self) -> &str {
         self.user.get().map_or("", |name| name)
     }
 
-    /// Sets the permissions before the link is attached. Afterwards use [`super::Bus::set_leaf_permissions`].
+    /// Sets the permissions before the link is attached. Afterwards use [`crate::bus::Bus::set_leaf_permissions`].
     pub fn set_permissions(&self, permissions: Option<Arc<LeafPermissions>>) {
         let mut active = self.permissions.write();
         let restricted = match &permissions {
@@ -131,7 +131,7 @@ impl Leafnode {
     }
 
     #[inline]
-    pub(super) fn restrictions(&self) -> Option<&Permissions> {
+    pub(in crate::bus) fn restrictions(&self) -> Option<&Permissions> {
         self.restrictions.get().map(|permissions| &**permissions)
     }
 
@@ -145,16 +145,16 @@ impl Leafnode {
         self.subscriptions_max.store(max.unwrap_or(u32::MAX), Relaxed);
     }
 
-    pub(super) fn subscriptions_max(&self) -> usize {
+    pub(in crate::bus) fn subscriptions_max(&self) -> usize {
         self.subscriptions_max.load(Relaxed) as usize
     }
 
-    pub(super) fn audience(&self) -> Audience {
+    pub(in crate::bus) fn audience(&self) -> Audience {
         Audience::Leaf { origin: Arc::clone(&self.origin), is_isolated: self.is_isolated }
     }
 
     /// Applies a check to the permissions, if there are any.
-    pub(super) fn permits(&self, check: impl FnOnce(&LeafPermissions) -> bool) -> bool {
+    pub(in crate::bus) fn permits(&self, check: impl FnOnce(&LeafPermissions) -> bool) -> bool {
         self.permissions.read().as_deref().is_none_or(check)
     }
 
@@ -168,26 +168,26 @@ impl Leafnode {
     }
 
     #[inline]
-    pub(super) fn may_send(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
+    pub(in crate::bus) fn may_send(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
         self.is_unrestricted(subject) || self.permits(|permissions| permissions.may_send(subject, queue))
     }
 
     /// Uses up a response if only `allow_responses` permits the subject.
     #[inline]
-    pub(super) fn may_receive(&self, subject: &[u8]) -> bool {
+    pub(in crate::bus) fn may_receive(&self, subject: &[u8]) -> bool {
         self.is_unrestricted(subject)
             || self.permits(|permissions| permissions.may_receive(subject))
             || self.takes_response(subject)
     }
 
     /// Uses up a response to the subject, if `allow_responses` has left one.
-    pub(super) fn takes_response(&self, subject: &[u8]) -> bool {
+    pub(in crate::bus) fn takes_response(&self, subject: &[u8]) -> bool {
         self.responses.get().is_some_and(|responses| responses.take(clock::now(), subject))
     }
 
     /// Records the reply subject of a message for the peer.
     #[inline]
-    pub(super) fn note_reply(&self, reply: &[u8]) {
+    pub(in crate::bus) fn note_reply(&self, reply: &[u8]) {
         if let Some(responses) = self.responses.get() {
             responses.delivered(clock::now(), reply);
         }
@@ -231,7 +231,7 @@ impl Gateway {
     }
 
     #[inline]
-    pub(super) fn wants(&self, account: &str, subject: &[u8]) -> bool {
+    pub(in crate::bus) fn wants(&self, account: &str, subject: &[u8]) -> bool {
         self.filter.get().is_none_or(|filter| filter.wants(account, subject))
     }
 }

@@ -5,18 +5,17 @@ use std::sync::Arc;
 use routing::deliver::Hop;
 use routing::interest::Reach;
 
-use super::accounts::request_info;
-use super::dispatch::Dispatch;
-use super::link::Outgoing;
-use super::routed_replies::Prefix;
-use super::{Kind, Leafnode, Link, Origin, Sink, latency, message_trace, worker};
+use super::Dispatch;
 use crate::base::clock;
+use crate::bus::reply_prefix::Prefix;
+use crate::bus::sink::link::Outgoing;
+use crate::bus::{Kind, Leafnode, Link, Origin, Sink, latency, message_trace, requester, worker};
 use crate::transport::outbound::Appended;
 
 impl<'a> Dispatch<'a> {
     /// Writes the message for a peer.
     #[inline]
-    pub(super) fn forward(&mut self, link: &Arc<Link>, queues: &[&[u8]]) -> bool {
+    pub(in crate::bus) fn forward(&mut self, link: &Arc<Link>, queues: &[&[u8]]) -> bool {
         // Queue groups were checked when they were chosen.
         if queues.is_empty() && !link.may_send(self.routed_by, None) {
             return false;
@@ -59,7 +58,7 @@ impl<'a> Dispatch<'a> {
     /// Writes the message for a peer, which must not trace it. Unless a client has just published it, a message may
     /// carry a trace destination for which no permission was checked in this account.
     #[inline(never)]
-    pub(super) fn forward_untraced(&mut self, link: &Arc<Link>, queues: &[&[u8]]) -> bool {
+    pub(in crate::bus) fn forward_untraced(&mut self, link: &Arc<Link>, queues: &[&[u8]]) -> bool {
         if !message_trace::is_active(self.account, self.message.headers()) {
             return self.forward(link, queues);
         }
@@ -70,7 +69,7 @@ impl<'a> Dispatch<'a> {
     /// Sends a response to the cluster that `prefix` names: over the gateway to it, or else up to the hubs that
     /// have gateways. False if there is no way.
     #[cold]
-    pub(super) fn send_to_requester(&mut self, prefix: &Prefix) -> bool {
+    pub(in crate::bus) fn send_to_requester(&mut self, prefix: &Prefix) -> bool {
         let (payload, header_len) = (self.message.payload, self.message.header_len);
         let mut addressed =
             Dispatch { subject_prefix: Some(prefix), ..self.with_payload(payload, header_len) };
@@ -123,7 +122,7 @@ impl<'a> Dispatch<'a> {
         let Some(reply) = self.message.reply else { return link.write(outgoing, queues) };
         leaf.note_reply(reply);
         if self.message.header_len > 0
-            && let Some((payload, header_len)) = request_info::for_leafnode(&self.message, leaf)
+            && let Some((payload, header_len)) = requester::for_leafnode(&self.message, leaf)
         {
             return link.write(&Outgoing { header_len, payload: &payload, ..*outgoing }, queues);
         }

@@ -1,4 +1,12 @@
 //! Delivery of one message: writes it to the buffers of those whom the plan names.
+//!
+//! A message that crosses an import is dispatched again in the other account; see [`imports`].
+
+pub(super) mod api_guard;
+mod forward;
+pub(super) mod imports;
+mod mqtt_copy;
+mod traced;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,14 +17,13 @@ use routing::deliver::{self, Deliver};
 use routing::interest::Count;
 use routing::random::Random;
 
-use super::client::Client;
+use self::imports::{import, import_for_leaf, link_of};
 use super::congestion::{Congestion, Stall, paces_consumer};
-use super::routed_replies::{INTERNAL, Prefix};
+use super::reply_prefix::Prefix;
+use super::routed_replies::INTERNAL;
 use super::sink::{Account, Sink, Subscription};
-use super::{Bus, Delivery, Handler, Link, Message, Origin, latency, trace};
+use super::{Bus, Client, Delivery, Handler, Link, Message, Origin, latency, request_info, trace};
 use crate::base::Tally;
-use crate::bus::accounts::deliver::{import, import_for_leaf, link_of};
-use crate::bus::accounts::request_info;
 use crate::transport::flush::DirtySet;
 use crate::transport::outbound::Appended;
 

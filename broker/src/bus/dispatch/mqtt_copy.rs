@@ -9,12 +9,9 @@ use protocol::mqtt::headers::Metadata;
 use protocol::mqtt::{self, Qos};
 use routing::imports::Shadow;
 
-use super::request_info;
-use crate::bus::dispatch::Dispatch;
+use super::Dispatch;
+use crate::bus::mqtt_marks::{STORED, has_copy, is_stored, remove_request_info};
 use crate::bus::{Account, Message, MqttClient, Origin, Sink};
-
-/// Says whether the account has a stored copy of this live message. Each import sets it anew.
-const STORED: &[u8] = b"Nmqtt-Stored";
 
 /// Marks a message that crosses a service import to `subject` in `exporter`, and stores it there if the server has
 /// published it. Returns the payload and header length of the live message, or `None` if it has QoS 0.
@@ -52,11 +49,6 @@ pub(super) fn store(
     Some(header::trace::set(message.payload, message.header_len, STORED, if is_copied { b"1" } else { b"0" }))
 }
 
-/// Removes a user property from the headers of a copy that would pass for the server's description of the publisher.
-pub fn remove_request_info(headers: &mut Vec<u8>) {
-    mqtt::headers::remove_user_property(headers, request_info::NAME);
-}
-
 /// The payload and header length of a message that crosses a stream import as `local`, if no copy follows it.
 #[inline]
 pub(super) fn mark_unstored(
@@ -76,22 +68,6 @@ pub(super) fn mark_unstored(
         .then(|| header::trace::set(message.payload, message.header_len, STORED, b"0"))
 }
 
-/// Whether the message has `Nmqtt-Pub`, which every message of an MQTT client has.
-pub(super) fn has_mqtt_header(message: &Message<'_>) -> bool {
-    header::find(message.headers(), mqtt::headers::QOS.as_bytes()).is_some()
-}
-
 fn stored_subject(subject: &[u8]) -> Vec<u8> {
     [MqttClient::STORED_PREFIX.as_bytes(), subject].concat()
-}
-
-/// Whether the account that a live QoS 1 or 2 message has reached also stores it.
-pub(in crate::bus) fn has_copy(message: &Message<'_>) -> bool {
-    header::find(message.headers(), STORED)
-        .map_or_else(|| !request_info::is_present(message), |mark| mark == b"1")
-}
-
-/// Whether the last service import that a message crossed has stored a copy.
-fn is_stored(message: &Message<'_>) -> bool {
-    header::find(message.headers(), STORED) == Some(b"1")
 }

@@ -1,31 +1,11 @@
 //! The interface through which services inside the server receive messages.
 
-use api::event::ClientInfo;
 use tokio::sync::oneshot;
 
-use super::accounts::request_info;
-use super::{Bus, Client, Leafnode, Link};
-
-/// A message on its way, all slices of the buffer it was read into.
-#[derive(Debug, Clone, Copy)]
-pub struct Message<'a> {
-    /// Subject it was published to.
-    pub subject: &'a [u8],
-    /// Reply subject.
-    pub reply: Option<&'a [u8]>,
-    /// Length of the header block at the front of `payload`; zero for none.
-    pub header_len: usize,
-    /// Headers and body.
-    pub payload: &'a [u8],
-}
-
-impl<'a> Message<'a> {
-    /// The header block; empty for none.
-    #[inline]
-    pub fn headers(&self) -> &'a [u8] {
-        &self.payload[..self.header_len]
-    }
-}
+use super::client::Client;
+use super::link::Link;
+use super::link_kind::Leafnode;
+use crate::bus::Message;
 
 /// Where a message entered this server.
 #[derive(Debug, Clone, Copy)]
@@ -91,17 +71,6 @@ impl<'a> Delivery<'a> {
     pub fn as_routed(&self) -> Message<'a> {
         Message { subject: self.routed_by, ..self.message }
     }
-
-    /// Describes the requester for advisories. For a routed message the source is the `Nats-Request-Info`
-    /// header, which clients of the same account can set too, so the result must not be used for
-    /// authorization. A leafnode is described as itself, whatever its header claims.
-    pub fn client_info(&self, bus: &Bus) -> ClientInfo {
-        match self.origin {
-            Origin::Client(client) => bus.client_info(Some(client.id)),
-            Origin::Leafnode(_) => request_info::details(bus, self.origin).unwrap_or_default(),
-            _ => request_info::get(&self.message).unwrap_or_default(),
-        }
-    }
 }
 
 /// How a stream would store a message.
@@ -127,7 +96,7 @@ pub struct StreamCheck {
 
 /// A subscriber inside the server.
 pub trait Handler: std::fmt::Debug + Send + Sync {
-    /// An ID from [`Bus::next_id`]. Monitoring shows it as the connection ID.
+    /// An ID from [`crate::bus::Bus::next_id`]. Monitoring shows it as the connection ID.
     fn id(&self) -> u64;
 
     /// Handles a message on the publisher's thread, without blocking. Returns whether it was accepted; a
@@ -144,7 +113,7 @@ pub trait Handler: std::fmt::Debug + Send + Sync {
         false
     }
 
-    /// Whether [`super::Publisher::has_interest`] counts this handler's subscriptions.
+    /// Whether [`crate::bus::Publisher::has_interest`] counts this handler's subscriptions.
     fn counts_as_interest(&self) -> bool {
         true
     }

@@ -1,11 +1,20 @@
 //! The receiver of a subscription: the routing crate's type parameter `S`.
+//!
+//! Each kind of receiver has a child module. Clients and links refer back to the accounts that hold their subscriptions.
+
+pub(super) mod client;
+pub(super) mod handler;
+pub(super) mod link;
+pub(super) mod link_kind;
+pub(super) mod mqtt_client;
 
 use std::sync::Arc;
 
 use subject::InvalidSubject;
 
-use super::accounts::deliver::Import;
-use super::{Client, Handler, Link};
+use self::client::Client;
+use self::handler::Handler;
+use self::link::Link;
 
 /// A receiver of messages. Cheap to clone, equal by connection.
 #[derive(Debug, Clone)]
@@ -46,6 +55,8 @@ impl PartialEq for Sink {
 pub type Subscription = routing::Subscription<Sink>;
 /// An account as this server holds it.
 pub type Account = routing::Account<Sink>;
+/// An import as this server holds it.
+pub type Import = routing::imports::Import<Sink>;
 
 /// Identifies an account in the memory that accounts share.
 pub fn holder(account: &Arc<Account>) -> budget::Holder {

@@ -22,9 +22,9 @@ use routing::permission::Permissions;
 use routing::session::client::is_reserved_subject;
 use serde::Deserialize;
 
-use super::dispatch::Dispatch;
-use super::rights::{Confined, Restricted, imports_service, is_inbox_of, leads_to, scope_of};
-use super::{Account, Message, Origin, Sink};
+use super::Dispatch;
+use crate::bus::rights::{Confined, Restricted, imports_service, is_inbox_of, leads_to, scope_of};
+use crate::bus::{Account, Message, Origin, Sink};
 
 /// The requests that bring a consumer's configuration or a deliver subject, or need the requester's permissions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,7 +78,7 @@ fn is_provisioner(permissions: &Permissions) -> bool {
 
 /// Whether a message needs [`Dispatch::guard_dead_letters`]. It is cheap enough for the publish path.
 #[inline]
-pub(super) fn needs_guard(subject: &[u8], message: &Message<'_>) -> bool {
+pub(in crate::bus) fn needs_guard(subject: &[u8], message: &Message<'_>) -> bool {
     message.reply.is_some() && subject.starts_with(b"$JS.") && Endpoint::of(subject).is_some()
 }
 
@@ -86,7 +86,7 @@ impl Dispatch<'_> {
     /// Checks a request on its way to the API subject `to`. `exporter` is set when it is about to cross a service
     /// import; this account must then import the dead-letter subject from there too, under the same name.
     #[cold]
-    pub(super) fn guard_dead_letters(&mut self, to: &[u8], exporter: Option<&Account>) -> Confined {
+    pub(in crate::bus) fn guard_dead_letters(&mut self, to: &[u8], exporter: Option<&Account>) -> Confined {
         let body = &self.message.payload[self.message.header_len..];
         // The API reads each body with the same decoder, and refuses one that fails here.
         match Endpoint::of(to) {
