@@ -1,4 +1,4 @@
-//! Spreads the addresses of clusters, and dials each cluster that becomes known.
+//! Spreads the addresses of clusters.
 //!
 //! | Event | Gossip |
 //! |---|---|
@@ -8,46 +8,8 @@
 //! | A route peer joins | It is told all connected clusters. |
 //! | This cluster's addresses change | All inbound connections get a new INFO. |
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-
-use tokio::task::JoinSet;
-
-use super::{Running, dial, info};
+use super::info;
 use crate::bus::{Bus, Link};
-
-/// Follows changes of routes and gateways until the task is aborted.
-pub(super) async fn run(running: Arc<Running>) {
-    let bus = &running.bus;
-    let (mut routes, mut gateways) = (bus.links.changes(), bus.gateways.changes());
-    let mut dialers = JoinSet::new();
-    let mut addresses = info::cluster_addresses(bus);
-    let mut told_routes = BTreeSet::new();
-    loop {
-        while dialers.try_join_next().is_some() {}
-        let new = bus.gateways.directory().take_new();
-        for cluster in new {
-            dialers.spawn(dial::maintain(Arc::clone(&running), cluster));
-        }
-        let current = info::cluster_addresses(bus);
-        if current != addresses {
-            addresses = current;
-            let line = info::own(&running);
-            bus.gateways.inbounds().iter().for_each(|inbound| send(&inbound.link, &line));
-        }
-        let peers = bus.links.one_per_peer("");
-        for route in peers.iter().filter(|route| !told_routes.contains(&route.id)) {
-            for outbound in bus.gateways.outbounds() {
-                send(route, &for_route(bus, &outbound.cluster));
-            }
-        }
-        told_routes = peers.iter().map(|route| route.id).collect();
-        tokio::select! {
-            _ = routes.changed() => {}
-            _ = gateways.changed() => {}
-        }
-    }
-}
 
 /// Tells the route peers about a cluster.
 pub(super) fn tell_routes(bus: &Bus, cluster: &str) {
@@ -75,7 +37,8 @@ pub(super) fn tell_inbound(bus: &Bus, link: &Link, its_cluster: &str) {
     send(link, &lines);
 }
 
-fn for_route(bus: &Bus, cluster: &str) -> Vec<u8> {
+/// The line that tells a route peer about a cluster.
+pub(super) fn for_route(bus: &Bus, cluster: &str) -> Vec<u8> {
     // With this server's own ID, nats-server would take the line for an update of the route.
     let addresses = bus.gateways.directory().addresses(cluster);
     info::gossip(&format!("GW{}", bus.identity.id), cluster, addresses)

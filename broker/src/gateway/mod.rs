@@ -15,6 +15,7 @@ mod handshake;
 mod info;
 mod session;
 mod tls;
+mod watch;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -37,7 +38,7 @@ pub struct GatewayService {
     bus: Arc<Bus>,
     tls: ArcSwap<GatewayTls>,
     address: OnceLock<SocketAddr>,
-    /// The listener and the gossip task, which owns the dial tasks.
+    /// The listener and the task of `watch`, which owns the dial tasks.
     tasks: Mutex<JoinSet<()>>,
 }
 
@@ -76,7 +77,7 @@ impl GatewayService {
             Arc::new(Running { service: Arc::clone(self), bus: Arc::clone(&self.bus), options, password });
         let mut tasks = self.tasks.lock();
         tasks.spawn(accept::run(Arc::clone(&running), listener));
-        tasks.spawn(gossip::run(running));
+        tasks.spawn(watch::run(running));
         Ok(())
     }
 

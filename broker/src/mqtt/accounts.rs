@@ -1,16 +1,17 @@
 //! The MQTT state of each account, created when its first client connects or an import brings its first message.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 
 use super::delayed_wills::DelayedWills;
 use super::registry::Registry;
-use super::releases::{self, Releases};
 use super::store::Store;
 use super::stream_watch::StreamWatch;
-use super::sweeper::Sweeper;
+use crate::base::clock;
 use crate::bus::mqtt_memory::Memory;
 use crate::bus::{Account, Bus};
 
@@ -19,7 +20,8 @@ use crate::bus::{Account, Bus};
 pub(super) struct AccountState {
     pub(super) store: Store,
     pub(super) registry: Arc<Registry>,
-    pub(super) sweeper: Sweeper,
+    /// Whether the task of [`super::sweeper`] runs.
+    pub(super) is_sweeping: AtomicBool,
     pub(super) releases: Releases,
     pub(super) watch: Arc<StreamWatch>,
     pub(super) memory: Memory,
@@ -32,6 +34,23 @@ impl AccountState {
     /// The state of another account. `None` once the server has stopped.
     pub(super) fn of(&self, account: &Arc<Account>) -> Option<Arc<Self>> {
         Some(self.all.upgrade()?.get(self.store.requests.bus(), account))
+    }
+}
+
+/// The progress of an account's checks for [interrupted releases](super::releases).
+#[derive(Debug, Default)]
+pub(super) struct Releases {
+    /// Whether the periodic checks have begun.
+    pub(super) is_started: AtomicBool,
+    /// The end of the last check.
+    pub(super) checked_at: Mutex<Option<Instant>>,
+    /// The last sequence of `$MQTT_qos2in` at that check, unless it failed. Locked during a check.
+    pub(super) seen: tokio::sync::Mutex<Option<u64>>,
+}
+
+impl Releases {
+    pub(super) fn was_checked_within(&self, time: Duration) -> bool {
+        self.checked_at.lock().is_some_and(|at| clock::now() < at + time)
     }
 }
 
@@ -56,7 +75,7 @@ impl Accounts {
             let state = Arc::new(AccountState {
                 store,
                 registry,
-                sweeper: Sweeper::default(),
+                is_sweeping: AtomicBool::new(false),
                 releases: Releases::default(),
                 watch: StreamWatch::subscribe(bus, account),
                 memory: Memory::new(&bus.buffers.mqtt, &bus.buffers.outbound),
@@ -65,7 +84,6 @@ impl Accounts {
             });
             let watched = Arc::clone(&state);
             tokio::spawn(async move { watched.watch.run(&watched.store, &watched.registry).await });
-            tokio::spawn(releases::run(Arc::clone(&state)));
             state
         });
         Arc::clone(state)

@@ -3,8 +3,6 @@
 use protocol::error::CloseReason;
 use protocol::mqtt::{PacketError, Reason};
 
-use super::requests::StoreError;
-
 /// The end of a connection.
 #[derive(Debug)]
 pub(super) struct Close {
@@ -42,13 +40,6 @@ impl From<PacketError> for Close {
             PacketError::TooLarge { .. } => Self::error(CloseReason::MaximumMessagePayloadExceeded, error),
             _ => Self::refuse(error.reason(), error),
         }
-    }
-}
-
-impl From<StoreError> for Close {
-    /// nats-server reports storage failures as protocol violations too.
-    fn from(error: StoreError) -> Self {
-        Self::refuse(Reason::ServerUnavailable, error)
     }
 }
 

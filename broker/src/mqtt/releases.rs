@@ -10,11 +10,11 @@
 //! It only deletes. Forwarding from here would publish without a user's permissions.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use api::jetstream::stream::StoredMessage;
 use hashbrown::HashSet;
-use parking_lot::Mutex;
 use protocol::header;
 use protocol::mqtt::headers::Metadata;
 
@@ -35,23 +35,8 @@ const GAP_MAX: Duration = Duration::from_secs(60);
 const TAIL_MESSAGES: u64 = 4096;
 const PAGE_MESSAGES: usize = 512;
 
-/// The progress of an account's checks.
-#[derive(Debug, Default)]
-pub(super) struct Releases {
-    /// The end of the last check.
-    checked_at: Mutex<Option<Instant>>,
-    /// The last sequence of `$MQTT_qos2in` at that check, unless it failed. Locked during a check.
-    seen: tokio::sync::Mutex<Option<u64>>,
-}
-
-impl Releases {
-    fn was_checked_within(&self, time: Duration) -> bool {
-        self.checked_at.lock().is_some_and(|at| clock::now() < at + time)
-    }
-}
-
 /// Checks the account while it has connections, until the server stops.
-pub(super) async fn run(account: Arc<AccountState>) {
+async fn run(account: Arc<AccountState>) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         if !account.registry.is_empty() {
@@ -61,7 +46,11 @@ pub(super) async fn run(account: Arc<AccountState>) {
 }
 
 /// Waits up to `js_api_timeout` for a check, unless there was a recent one. Call it before a client is served.
+/// The first call starts the periodic checks.
 pub(super) async fn catch_up(account: &Arc<AccountState>) {
+    if !account.releases.is_started.swap(true, Relaxed) {
+        tokio::spawn(run(Arc::clone(account)));
+    }
     if !account.releases.was_checked_within(GAP_MAX) {
         // A long check goes on without the client.
         let task = tokio::spawn(check(Arc::clone(account)));

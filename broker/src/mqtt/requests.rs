@@ -17,13 +17,14 @@ use budget::Backoff;
 use futures::{StreamExt, TryStreamExt};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
+use protocol::mqtt::Reason;
 use routing::account::Mapped;
 use routing::random::Random;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::close::quoted;
+use super::close::{Close, quoted};
 use super::message::Owned;
 use crate::base::gate::Gate;
 use crate::bus::{Account, Bus, Delivery, Envelope, Handler, Message, Publisher};
@@ -321,5 +322,12 @@ impl Handler for Replies {
             wake.notify_one();
         }
         true
+    }
+}
+
+impl From<StoreError> for Close {
+    /// nats-server reports storage failures as protocol violations too.
+    fn from(error: StoreError) -> Self {
+        Self::refuse(Reason::ServerUnavailable, error)
     }
 }

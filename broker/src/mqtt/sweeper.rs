@@ -4,7 +4,7 @@
 //! has sources, a task therefore reads its new messages.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::accounts::AccountState;
@@ -17,13 +17,9 @@ use super::store;
 const INTERVAL: Duration = Duration::from_secs(1);
 const PAGE_MESSAGES: usize = 512;
 
-/// Whether the task of an account runs.
-#[derive(Debug, Default)]
-pub(super) struct Sweeper(AtomicBool);
-
 /// Starts the task unless it runs. Call it on evidence that the stream has sources.
 pub(super) fn start(account: &Arc<AccountState>) {
-    if account.sweeper.0.swap(true, Relaxed) {
+    if account.is_sweeping.swap(true, Relaxed) {
         return;
     }
     let account = Arc::clone(account);
@@ -41,7 +37,7 @@ pub(super) fn start(account: &Arc<AccountState>) {
             }
             tokio::time::sleep(INTERVAL).await;
         }
-        account.sweeper.0.store(false, Relaxed);
+        account.is_sweeping.store(false, Relaxed);
     });
 }
 

@@ -1,13 +1,10 @@
-//! `/leafz`: the leafnode connections, and their options for `/varz`.
+//! `/leafz`: the leafnode connections.
 
 use std::sync::atomic::Ordering::Relaxed;
 
 use api::duration::short_text;
-use api::monitor::leafz::{DenyRules, LeafVarz, RemoteVarz};
 use api::monitor::{LeafInfo, Leafz, LeafzOptions, Proxy};
-use config::options::{LeafRemote, Leafnodes};
 
-use super::varz::{not_after, tls_timeout, write_timeout};
 use super::{count, now, signed, text};
 use crate::bus::Role;
 use crate::bus::leafnodes::{Leaf, Opener};
@@ -56,37 +53,5 @@ fn describe(leaf: &Leaf, options: &LeafzOptions) -> LeafInfo {
             Opener::Remote(address) => address.to_string(),
             Opener::Peer { .. } => String::new(),
         },
-    }
-}
-
-/// The `leaf` block of `/varz`.
-pub(super) fn varz(reporter: &Reporter, options: &Leafnodes) -> LeafVarz {
-    let remotes = options.remotes.iter().map(remote).collect();
-    let Some(listen) = &options.listen else {
-        return LeafVarz { remotes, ..LeafVarz::default() };
-    };
-    let (service, tls) = (&reporter.leaf_service, options.tls.as_ref());
-    LeafVarz {
-        host: listen.host.clone(),
-        port: service.address().map_or(0, |address| i32::from(address.port())),
-        auth_timeout: options.auth_timeout().as_secs_f64(),
-        tls_timeout: tls_timeout(tls),
-        tls_required: tls.is_some(),
-        tls_verify: tls.is_some_and(|tls| tls.verify),
-        remotes,
-        tls_ocsp_peer_verify: tls.is_some_and(|tls| tls.verify && tls.ocsp_peer.is_some()),
-        write_deadline: options.write_deadline.unwrap_or_default(),
-        write_timeout: write_timeout(options.write_timeout).to_owned(),
-        tls_cert_not_after: not_after(service.settings().acceptor.as_ref()),
-    }
-}
-
-fn remote(remote: &LeafRemote) -> RemoteVarz {
-    RemoteVarz {
-        local_account: remote.account.clone(),
-        tls_timeout: remote.tls.as_ref().map_or(0.0, |tls| tls.timeout.as_secs_f64()),
-        urls: remote.urls.iter().map(|url| url.address.authority()).collect(),
-        deny: DenyRules { exports: remote.deny_exports.clone(), imports: remote.deny_imports.clone() },
-        tls_ocsp_peer_verify: remote.tls.as_ref().is_some_and(|tls| tls.ocsp_peer.is_some()),
     }
 }

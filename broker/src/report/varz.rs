@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use api::Time;
 use api::duration::uptime_text;
+use api::monitor::leafz::{DenyRules, LeafVarz, RemoteVarz};
 use api::monitor::{ClusterVarz, GatewayVarz, KindCounts, MqttVarz, ProxiesVarz, Proxy, Varz, WebSocketVarz};
-use config::options::{Address, Cluster, Options, RoutePool, Tls, WriteTimeout};
+use config::options::{Address, Cluster, LeafRemote, Leafnodes, Options, RoutePool, Tls, WriteTimeout};
 
-use super::{count, jsz, leafz, now, process, signed, subsz, time};
+use super::{count, jsz, now, process, signed, subsz, time};
 use crate::base::{Stats, clock};
 use crate::bus::Bus;
 use crate::report::Reporter;
@@ -45,7 +46,7 @@ pub fn varz(reporter: &Reporter) -> Varz {
         mqtt: mqtt(reporter, &options),
         cluster: cluster(reporter, &options),
         gateway: gateway(reporter, &options),
-        leaf: leafz::varz(reporter, &options.leafnodes),
+        leaf: leaf(reporter, &options.leafnodes),
         leafnodes: signed(reporter.bus.leafnodes.count() as u64),
         jetstream: jsz::varz(reporter),
         start: time(reporter.bus.identity.started_unix),
@@ -244,7 +245,7 @@ fn mqtt(reporter: &Reporter, options: &Options) -> MqttVarz {
 }
 
 /// When the certificate in use expires.
-pub(super) fn not_after(acceptor: Option<&Acceptor>) -> Time {
+fn not_after(acceptor: Option<&Acceptor>) -> Time {
     let seconds = acceptor.and_then(Acceptor::not_after);
     seconds.map(|seconds| Time::from_unix_nanos(i128::from(seconds) * 1_000_000_000)).unwrap_or_default()
 }
@@ -256,11 +257,11 @@ fn pool_size(cluster: &Cluster) -> i32 {
     }
 }
 
-pub(super) fn tls_timeout(tls: Option<&Tls>) -> f64 {
+fn tls_timeout(tls: Option<&Tls>) -> f64 {
     tls.map_or(TLS_TIMEOUT_DEFAULT, |tls| tls.timeout.as_secs_f64())
 }
 
-pub(super) fn write_timeout(policy: WriteTimeout) -> &'static str {
+fn write_timeout(policy: WriteTimeout) -> &'static str {
     match policy {
         WriteTimeout::Default => "",
         WriteTimeout::Close => "close",
@@ -281,6 +282,38 @@ pub(super) fn active_accounts(reporter: &Reporter) -> i64 {
         .iter()
         .filter(|account| account.is_system() || account.connections() > 0 || has_streams(account.name()));
     i64::from(count(active.count()))
+}
+
+/// The `leaf` block.
+fn leaf(reporter: &Reporter, options: &Leafnodes) -> LeafVarz {
+    let remotes = options.remotes.iter().map(leaf_remote).collect();
+    let Some(listen) = &options.listen else {
+        return LeafVarz { remotes, ..LeafVarz::default() };
+    };
+    let (service, tls) = (&reporter.leaf_service, options.tls.as_ref());
+    LeafVarz {
+        host: listen.host.clone(),
+        port: service.address().map_or(0, |address| i32::from(address.port())),
+        auth_timeout: options.auth_timeout().as_secs_f64(),
+        tls_timeout: tls_timeout(tls),
+        tls_required: tls.is_some(),
+        tls_verify: tls.is_some_and(|tls| tls.verify),
+        remotes,
+        tls_ocsp_peer_verify: tls.is_some_and(|tls| tls.verify && tls.ocsp_peer.is_some()),
+        write_deadline: options.write_deadline.unwrap_or_default(),
+        write_timeout: write_timeout(options.write_timeout).to_owned(),
+        tls_cert_not_after: not_after(service.settings().acceptor.as_ref()),
+    }
+}
+
+fn leaf_remote(remote: &LeafRemote) -> RemoteVarz {
+    RemoteVarz {
+        local_account: remote.account.clone(),
+        tls_timeout: remote.tls.as_ref().map_or(0.0, |tls| tls.timeout.as_secs_f64()),
+        urls: remote.urls.iter().map(|url| url.address.authority()).collect(),
+        deny: DenyRules { exports: remote.deny_exports.clone(), imports: remote.deny_imports.clone() },
+        tls_ocsp_peer_verify: remote.tls.as_ref().is_some_and(|tls| tls.ocsp_peer.is_some()),
+    }
 }
 
 #[cfg(test)]

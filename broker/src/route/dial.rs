@@ -47,6 +47,12 @@ impl Target {
         Self { url, origin: Origin::Configured, address: None, peer_id: None }
     }
 
+    /// The address in a gossiped INFO, if it has one.
+    pub(super) fn gossiped(info: &Info) -> Option<Self> {
+        let peer_id = Some(info.server_id.clone());
+        Some(Self { url: parse_url(&info.ip)?, origin: Origin::Gossiped, address: None, peer_id })
+    }
+
     /// Name of the task that dials it.
     pub(super) fn key(&self) -> String {
         self.url.authority()
@@ -93,21 +99,6 @@ async fn discover(service: Arc<RouteService>, url: RouteUrl) {
                 Target { url: url.clone(), origin: Origin::Gossiped, address: Some(address), peer_id: None };
             tasks.spawn(maintain(Arc::clone(&service), target).map(move |()| address));
         }
-    }
-}
-
-/// Dials a gossiped server, unless it is connected or being dialled.
-pub(super) fn start_gossiped(service: &Arc<RouteService>, info: &Info) {
-    let routes = &service.bus.links;
-    if info.server_id == service.bus.identity.id || routes.is_connected(&info.server_id) {
-        return;
-    }
-    let Some(url) = parse_url(&info.ip) else { return };
-    let target =
-        Target { url, origin: Origin::Gossiped, address: None, peer_id: Some(info.server_id.clone()) };
-    if !service.is_dialling(&target.key()) {
-        tracing::debug!("Route to {} learnt from a peer", target.key());
-        start(service, target);
     }
 }
 

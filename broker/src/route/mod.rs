@@ -19,6 +19,7 @@ use arc_swap::ArcSwap;
 use config::Secret;
 use config::options::Options;
 use parking_lot::Mutex;
+use protocol::info::Info;
 use tokio::task::AbortHandle;
 
 pub use self::pool_watch::IncompletePool;
@@ -138,6 +139,17 @@ impl RouteService {
             task.abort();
         }
         self.bus.links.shut_down();
+    }
+
+    /// Dials a server that a peer has gossiped. The task belongs to the service, and outlives that peer's route.
+    fn learn_peer(self: &Arc<Self>, info: &Info) {
+        if info.server_id == self.bus.identity.id || self.bus.links.is_connected(&info.server_id) {
+            return;
+        }
+        if let Some(target) = dial::Target::gossiped(info).filter(|target| !self.is_dialling(&target.key())) {
+            tracing::debug!("Route to {} learnt from a peer", target.key());
+            dial::start(self, target);
+        }
     }
 
     fn adopt_name(&self, name: ClusterName) {

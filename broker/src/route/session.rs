@@ -10,7 +10,7 @@ use protocol::error::CloseReason;
 use protocol::info::{Info, SubjectPermission};
 use protocol::peer::{Message, PeerOp as Op};
 
-use super::{compression, dial};
+use super::compression;
 use crate::base::Life;
 use crate::bus::{Account, Link, Remote, warn_of_other_release};
 use crate::peer::{Context, Driver, Input, Session};
@@ -66,7 +66,7 @@ impl Route {
             return bus.gateways.learn(&info.gateway, &info.gateway_urls);
         }
         if info.server_id != link.agreement.peer_id {
-            return dial::start_gossiped(&self.service, &info);
+            return self.service.learn_peer(&info);
         }
         let previous = std::mem::replace(&mut self.peer_export, info.export.clone());
         if previous.is_some() && previous != self.peer_export {

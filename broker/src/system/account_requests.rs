@@ -5,7 +5,7 @@ use api::monitor::{
     AccstatzOptions, ConnzOptions, DemandzOptions, Empty, JszOptions, LeafzOptions, SubszOptions,
 };
 
-use super::requests::{Answer, page, plain};
+use super::answer::{Answer, page, plain};
 use super::{demand, server_info};
 use crate::report::{accounts, connz, jsz, leafz, subsz};
 use crate::system::SystemService;

@@ -9,7 +9,7 @@ use protocol::client::encode;
 use protocol::error::CloseReason;
 use serde::de::DeserializeOwned;
 
-use super::requests::{Answer, encode as document, plain};
+use super::answer::{Answer, encode as document, plain};
 use super::server_info;
 
 use crate::system::SystemService;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use config::options::Resolver as Kind;
 use serde_json::{Value, json};
 
-use super::requests::encode;
+use super::answer::encode;
 use super::{SystemService, server_info};
 use crate::auth::resolver::{Inbox, PACK_QUEUE, PACK_SUBJECT, Received, Resolver, TokenError, UpdateError};
 use crate::base::text_file;

@@ -7,7 +7,7 @@ use api::event::{
 };
 use serde::Serialize;
 
-use super::requests::encode;
+use super::answer::encode;
 use super::server_info;
 use crate::auth::Refusal;
 use crate::base::convert::now;

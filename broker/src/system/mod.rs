@@ -2,6 +2,7 @@
 
 mod account_requests;
 mod actions;
+mod answer;
 mod claims;
 mod demand;
 pub mod events;

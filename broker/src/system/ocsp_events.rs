@@ -5,7 +5,7 @@ use std::sync::Arc;
 use api::event::{OCSP_PEER_LINK_INVALID_TYPE, OCSP_PEER_REJECT_TYPE, OcspPeerEvent};
 use tokio::sync::broadcast::error::RecvError;
 
-use super::requests::encode;
+use super::answer::encode;
 use super::{SystemService, server_info};
 use crate::transport::ocsp::Rejection;
 

@@ -1,18 +1,15 @@
-//! Requests to the server: what it is subscribed to, and who answers.
+//! Requests to the server: the subjects that it subscribes to, and their handlers.
 
 use std::sync::Arc;
 
-use api::ApiError;
 use api::event::{ServerApiResponse, ServerId, StatszMessage, decode_request};
-use api::json::to_vec;
 use api::monitor::{
     AccountzOptions, ConnzOptions, DemandzOptions, Empty, GatewayzOptions, HealthzOptions, IpqueueszOptions,
     JszOptions, LeafzOptions, RaftzOptions, RoutezOptions, SubszOptions,
 };
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use super::account_requests::{self, AccountHandler};
+use super::answer::{Answer, page, plain};
 use super::queue::{Delivered, Queue};
 use super::{actions, demand, events, server_info, subscribers, user};
 use crate::bus::{Envelope, Publisher, content_encoding};
@@ -27,15 +24,6 @@ const ACCOUNT: &str = "$SYS.REQ.ACCOUNT.";
 const RELOAD: &str = "RELOAD";
 const USER_INFO: &str = "$SYS.REQ.USER.INFO";
 const COUNT_EVERYWHERE: &str = "$SYS.DEBUG.SUBSCRIBERS";
-
-/// The body of a response.
-#[derive(Debug)]
-pub(super) enum Answer {
-    /// A result in the response envelope. It is compressed if the request has `Accept-Encoding`.
-    Data(Vec<u8>),
-    /// An error, or a document with a format of its own.
-    Plain(Vec<u8>),
-}
 
 /// Builds a response from the request body. `None` sends no response.
 type Handler = fn(&SystemService, &[u8]) -> Option<Answer>;
@@ -210,41 +198,6 @@ fn reply(service: &SystemService, message: &Delivered, answer: Option<Answer>) {
         }
         Err(error) => tracing::error!("error compressing a system response: {error}"),
     }
-}
-
-/// Wraps a document or error in the response envelope. `None` if the filter excludes this server.
-pub(super) fn page<O, T>(
-    service: &SystemService,
-    body: &[u8],
-    build: impl FnOnce(&O) -> Result<T, PageError>,
-) -> Option<Answer>
-where
-    O: DeserializeOwned,
-    T: Serialize,
-{
-    let info = server_info(service);
-    let (filter, options) = match decode_request::<O>(body) {
-        Ok(decoded) => decoded,
-        Err(error) => return plain(&ServerApiResponse::<Empty>::unreadable(info, &error)),
-    };
-    if !filter.selects(&info) {
-        return None;
-    }
-    match build(&options) {
-        Err(PageError::NotLeader) => None,
-        Ok(data) => encode(&ServerApiResponse::data(info, data)).map(Answer::Data),
-        Err(error) => plain(&ServerApiResponse::<Empty>::failed(info, ApiError::internal(error.to_string()))),
-    }
-}
-
-/// A document as it is sent.
-pub(super) fn encode<T: Serialize>(document: &T) -> Option<Vec<u8>> {
-    to_vec(document).inspect_err(|e| tracing::error!("error encoding a system message: {e}")).ok()
-}
-
-/// A document that is never compressed.
-pub(super) fn plain<T: Serialize>(document: &T) -> Option<Answer> {
-    encode(document).map(Answer::Plain)
 }
 
 /// Name and id, the only answer without an envelope.

@@ -8,8 +8,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
+use super::answer::encode;
 use super::queue::{Delivered, Queue};
-use super::requests::encode;
 use crate::bus::{Account, Sink};
 use crate::system::SystemService;
 

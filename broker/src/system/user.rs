@@ -6,8 +6,8 @@ use api::event::{ServerApiResponse, UserInfo};
 use routing::permission::{Pattern, Permissions, ResponseLimit, Rules};
 use serde_json::{Map, Value, json};
 
+use super::answer::encode;
 use super::queue::Delivered;
-use super::requests::encode;
 use super::server_info;
 use crate::base::clock;
 use crate::base::convert::text;

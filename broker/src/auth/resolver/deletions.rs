@@ -12,10 +12,10 @@ use std::sync::Arc;
 use config::options::Resolver as Kind;
 use serde::{Deserialize, Serialize};
 
+use super::backlog::wait_for_room;
 use super::changes::{Writer, capacity, deletion};
 use super::directory::Directory;
 use super::key::AccountKey;
-use super::sync::wait_for_room;
 use super::verify::Verified;
 use super::{DirectoryError, Inbox, Resolver, UpdateError};
 use crate::base::clock;

@@ -4,6 +4,7 @@
 //! current claims. Fetches run concurrently. Their results, updates and deletions pass through one installer
 //! thread in order, so a slow fetch cannot undo a later update.
 
+mod backlog;
 mod capacity;
 mod changes;
 mod connections;
