@@ -19,6 +19,7 @@ pub mod nats_cluster;
 pub mod nats_restore;
 pub mod nats_user;
 pub mod rbac;
+mod reference;
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::CustomResourceExt;

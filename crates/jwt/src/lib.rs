@@ -32,7 +32,7 @@ pub use generic::Generic;
 pub use imports::Import;
 pub use issues::{ISSUES_MAX, Issue, Issues, Severity, split_url};
 pub use key::KeyKind;
-pub use limits::{AccountLimits, JetStreamLimits, NO_LIMIT, NatsLimits};
+pub use limits::{AccountLimits, JetStreamLimits, NatsLimits};
 pub use nkeys::KeyPair;
 pub use operator::{Operator, parse_version};
 pub use signing_keys::{SigningKeys, UserScope};
@@ -54,3 +54,6 @@ pub type AuthorizationRequestClaims = Claims<AuthorizationRequest>;
 pub type AuthorizationResponseClaims = Claims<AuthorizationResponse>;
 /// A JWT of any type, with its `nats` object left as JSON.
 pub type GenericClaims = Claims<Generic>;
+
+/// The value of a limit that does not apply.
+pub const NO_LIMIT: i64 = -1;

@@ -4,10 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::NO_LIMIT;
 use crate::json::is_default;
-
-/// The value of a limit that does not apply.
-pub const NO_LIMIT: i64 = -1;
 
 /// Limits of one connection.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,6 +6,7 @@
 pub mod client;
 pub mod error;
 pub mod info;
+mod json;
 pub mod mqtt;
 pub mod peer;
 pub mod proxy;

@@ -7,17 +7,19 @@
 pub mod account;
 pub mod deliver;
 pub mod domain;
-pub mod imports;
-pub mod interest;
+mod leaf_origin;
 pub mod leaf_permission;
 mod patterns;
 pub mod permission;
+mod plan;
 pub mod random;
 pub mod rate_limit;
 pub mod reach;
 pub mod session;
+mod subscription;
 pub mod trace;
 
-pub use account::Account;
-pub use interest::{Interest, Subscription};
+pub use account::interest::Interest;
+pub use account::{Account, imports, interest};
 pub use permission::Permissions;
+pub use subscription::Subscription;

@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::options::{AssetOptions, once_applied, once_created};
+pub use super::parts::AckPolicy;
 use super::span::Span;
 use super::status::ConsumerStatus;
 
@@ -222,25 +223,6 @@ pub enum DeliverPolicy {
     ByStartTime,
     /// With the newest message of each subject.
     LastPerSubject,
-}
-
-/// How messages are acknowledged: none, all (an ack covers earlier messages), explicit (each message) or
-/// flow_control. flowControl is an alias of flow_control. If omitted, a new consumer has explicit, and an existing one
-/// keeps its policy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub enum AckPolicy {
-    /// Not at all.
-    None,
-    /// With all before.
-    All,
-    /// One by one.
-    Explicit,
-    /// With all before, by the answers to flow control.
-    FlowControl,
-    /// The same as flowControl, as NACK spells it.
-    #[serde(rename = "flow_control")]
-    FlowControlSnake,
 }
 
 /// How fast messages are delivered.

@@ -14,6 +14,38 @@ pub enum Storage {
     Memory,
 }
 
+/// When messages are removed: limits (only by limits), interest (once all consumers have acknowledged) or
+/// workqueue (once acknowledged). If omitted, a new stream has limits, and an existing one keeps its policy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Retention {
+    /// Only the limits.
+    Limits,
+    /// Acknowledgement by every consumer.
+    Interest,
+    /// Acknowledgement by the one consumer.
+    WorkQueue,
+}
+
+/// How messages are acknowledged: none, all (an ack covers earlier messages), explicit (each message) or
+/// flow_control. flowControl is an alias of flow_control. If omitted, a new consumer has explicit, and an existing one
+/// keeps its policy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum AckPolicy {
+    /// Not at all.
+    None,
+    /// With all before.
+    All,
+    /// One by one.
+    Explicit,
+    /// With all before, by the answers to flow control.
+    FlowControl,
+    /// The same as flowControl, as NACK spells it.
+    #[serde(rename = "flow_control")]
+    FlowControlSnake,
+}
+
 /// Placement constraints.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]

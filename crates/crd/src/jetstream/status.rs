@@ -5,9 +5,7 @@ use kube::KubeSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-use super::consumer::AckPolicy;
-use super::parts::Storage;
-use super::stream::Retention;
+use super::parts::{AckPolicy, Retention, Storage};
 
 /// Entries of a list in a status; the rest is left out.
 pub const LIST_MAX: usize = 32;

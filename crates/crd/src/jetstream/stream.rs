@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::options::{AssetOptions, once_applied, once_created};
+pub use super::parts::Retention;
 use super::parts::{Placement, Republish, Source, Storage, SubjectTransform};
 use super::span::{Sequence, Span};
 use super::status::StreamStatus;
@@ -203,19 +204,6 @@ pub struct ConsumerLimits {
     /// Maximum number of unacknowledged messages per consumer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_ack_pending: Option<i64>,
-}
-
-/// When messages are removed: limits (only by limits), interest (once all consumers have acknowledged) or
-/// workqueue (once acknowledged). If omitted, a new stream has limits, and an existing one keeps its policy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Retention {
-    /// Only the limits.
-    Limits,
-    /// Acknowledgement by every consumer.
-    Interest,
-    /// Acknowledgement by the one consumer.
-    WorkQueue,
 }
 
 /// What a full stream does.

@@ -1,5 +1,6 @@
 //! `NatsAutoscaler`: as many workers as there is work, judged by what the servers say.
 
+mod error;
 pub mod schedule;
 pub mod source;
 pub mod status;

@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp, ToSpan, Zoned};
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
-use super::validate::SpecError;
+use super::error::SpecError;
 use crate::common::Duration;
 
 /// A schedule may last this long; one that is in force is looked for among as many days.

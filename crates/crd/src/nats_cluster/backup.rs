@@ -4,8 +4,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
+use super::error::SpecError;
 use super::jetstream::KeyRef;
-use super::validate::SpecError;
 use crate::common::{Duration, Empty};
 use crate::jetstream::account::CaFrom;
 use crate::nats_restore::Selection;

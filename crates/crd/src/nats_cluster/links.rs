@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::listeners::{CertManager, CertificateSource, RouteAuthRef, Service, TlsSecret};
 use crate::common::Empty;
 use crate::jetstream::account::AllowedNamespaces;
-use crate::nats_account::Reference;
+use crate::reference::Reference;
 
 /// The port of a gateway listener, and of a gateway URL without one.
 pub const GATEWAY_PORT: u16 = 7222;

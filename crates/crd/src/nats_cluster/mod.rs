@@ -5,6 +5,7 @@
 
 pub mod auth;
 pub mod backup;
+mod error;
 pub mod jetstream;
 pub mod links;
 pub mod listeners;
@@ -492,7 +493,7 @@ impl NatsCluster {
 
     /// The gateway remotes, without an entry for the cluster itself.
     pub fn gateway_remotes(&self) -> impl Iterator<Item = &GatewayRemote> {
-        let own = crate::nats_account::Key::of(self);
+        let own = crate::reference::Key::of(self);
         // A namesake in another namespace is kept, so that the status reports the clash.
         let is_own = move |remote: &GatewayRemote| {
             remote.name == self.cluster_name()

@@ -1,8 +1,8 @@
 //! How much JetStream may store: what the spec says, or what follows from the volume; checked against both.
 
 use super::NatsClusterSpec;
+use super::error::SpecError;
 use super::jetstream::JetStream;
-use super::validate::SpecError;
 use crate::common::{Duration, Size, quantity_bytes};
 
 /// Percent of a volume that streams may fill unless the spec says. The rest is for logs, checkpoints and what is being rewritten.
@@ -128,7 +128,7 @@ fn memory_limit(spec: &NatsClusterSpec) -> Result<Option<i64>, SpecError> {
         return Ok(Some(MEMORY_DEFAULT));
     };
     let Some(amount) = resources.limits.get("memory") else { return Ok(None) };
-    super::validate::bytes("resources.limits.memory", amount).map(Some)
+    super::error::bytes("resources.limits.memory", amount).map(Some)
 }
 
 #[cfg(test)]

@@ -49,16 +49,10 @@ pub(crate) fn number(out: &mut Vec<u8>, value: usize) {
 /// An INFO line.
 pub fn info(info: &Info) -> Vec<u8> {
     let mut line = b"INFO ".to_vec();
-    json(&mut line, info);
+    crate::json::append(&mut line, info);
     // The reference server has this blank too, and some clients cut at it.
     line.extend_from_slice(b" \r\n");
     line
-}
-
-/// Appends a document that is made of plain fields only.
-pub(crate) fn json(out: &mut Vec<u8>, document: &impl serde::Serialize) {
-    let written = serde_json::to_writer(&mut *out, document);
-    assert!(written.is_ok(), "plain fields serialise: {written:?}");
 }
 
 /// An `-ERR` line.

@@ -75,7 +75,7 @@ impl LeafConnect {
     /// The CONNECT line.
     pub fn encode(&self) -> Vec<u8> {
         let mut line = b"CONNECT ".to_vec();
-        crate::client::encode::json(&mut line, self);
+        crate::json::append(&mut line, self);
         line.extend_from_slice(b"\r\n");
         line
     }

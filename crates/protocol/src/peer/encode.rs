@@ -1,7 +1,7 @@
 //! What other servers are sent.
 
 use super::Link;
-use crate::client::encode::{json, number};
+use crate::client::encode::number;
 use crate::info::ConnectOptions;
 
 /// Where a line goes and on whose behalf.
@@ -147,7 +147,7 @@ pub fn worker(out: &mut Vec<u8>, description: &[u8]) {
 /// A CONNECT line.
 pub fn connect(options: &ConnectOptions) -> Vec<u8> {
     let mut line = b"CONNECT ".to_vec();
-    json(&mut line, options);
+    crate::json::append(&mut line, options);
     line.extend_from_slice(b"\r\n");
     line
 }

@@ -1,5 +1,7 @@
 //! An account: a subject space of its own with its interest, limits and counters.
 
+pub mod imports;
+pub mod interest;
 mod mappings;
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::Relaxed};
@@ -8,8 +10,8 @@ use std::sync::{Arc, OnceLock};
 pub use mappings::{Mapped, Mappings};
 use parking_lot::RwLock;
 
-use crate::imports::{Responses, StreamImport};
-use crate::interest::{Interest, LOOP_PREFIX};
+use self::imports::{Responses, StreamImport};
+use self::interest::{Interest, LOOP_PREFIX};
 use crate::trace::AccountTrace;
 
 /// Name of the account of clients that authenticate into no other.

@@ -7,12 +7,9 @@
 //! the last member has left while a routed message was on its way, the message goes on to a server that has one.
 
 mod cache;
-mod plan;
 mod source;
 
 pub use cache::PlanCache;
-pub(crate) use plan::CounterBuilder;
-pub use plan::{Group, Hop, LeafMembers, Plan, PlanBuilder, REPLICATION_PREFIX, RouteTarget};
 pub use source::Source;
 
 use std::sync::Arc;
@@ -22,6 +19,7 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use crate::interest::{Reach, Subscription};
+pub use crate::plan::{Group, Hop, LeafMembers, Plan, PlanBuilder, REPLICATION_PREFIX, RouteTarget};
 use crate::random::Random;
 
 /// Takes the message to one receiver. Implemented by the shell for the duration of one message.

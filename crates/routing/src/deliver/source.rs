@@ -13,7 +13,7 @@
 //! routes, and routed traffic does not go upstream. The one exception to the table is a routed message whose queue
 //! group has no members left here.
 
-use super::plan::Hop;
+use super::Hop;
 use crate::interest::{LeafOrigin, Reach};
 
 /// Where a message entered the account on this server.

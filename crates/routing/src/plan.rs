@@ -7,7 +7,8 @@ use hashbrown::HashMap;
 use smallvec::SmallVec;
 use subject::Visitor;
 
-use crate::interest::{LeafOrigin, Side, Subscription};
+use crate::leaf_origin::LeafOrigin;
+use crate::subscription::{Side, Subscription};
 
 /// Start of the subjects that carry replication between clusters. Only servers and handlers receive them.
 pub const REPLICATION_PREFIX: &[u8] = b"$NRG.MY.";

@@ -8,7 +8,8 @@ use parking_lot::{Mutex, RwLock};
 
 use super::{Import, InvalidImport, MakeSink, Renaming, local_pattern, transform};
 use crate::account::Account;
-use crate::interest::{LeafOrigin, Subscription};
+use crate::leaf_origin::LeafOrigin;
+use crate::subscription::Subscription;
 
 /// A stream of another account, as the importing account has it.
 #[derive(Debug)]

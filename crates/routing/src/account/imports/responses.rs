@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 
 use super::service::{Response, ServiceImport};
 use super::{Import, MakeSink};
+use crate::Subscription;
 use crate::account::Account;
-use crate::interest::Subscription;
 use crate::random::Random;
 
 /// Replies of one account that are waited for, at most; the oldest goes when there are more.

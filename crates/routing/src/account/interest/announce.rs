@@ -10,8 +10,8 @@ use hashbrown::HashMap;
 use smallvec::SmallVec;
 use subject::Sublist;
 
-use super::leaf::{Audience, LOOP_PREFIX, LeafOrigin, NO_CLUSTER, Reach};
 use super::{Side, Subscription, WEIGHT_MAX};
+use crate::leaf_origin::{Audience, LOOP_PREFIX, LeafOrigin, NO_CLUSTER, Reach};
 
 /// A leafnode ignores interest from two sources, its connection and its cluster. One of three is thus visible.
 const WITNESSES_PER_REACH: usize = 3;
