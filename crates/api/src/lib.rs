@@ -4,6 +4,7 @@
 //! of the contract and are held by golden files in `tests/testdata`. The crate has no clock, no socket and no policy.
 
 pub mod binary;
+mod client_info;
 pub mod duration;
 pub mod error;
 pub mod event;
@@ -13,6 +14,7 @@ pub mod monitor;
 mod optional;
 pub mod query;
 mod time;
+mod traffic;
 
 pub use error::ApiError;
 pub use time::{ParseTimeError, Time};

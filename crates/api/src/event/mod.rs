@@ -4,15 +4,15 @@ mod ocsp;
 mod response;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::duration::nanos;
 use crate::monitor::{AccountStat, JetStreamVarz, KindCounts};
 use crate::optional::is_zero;
 use crate::time::Time;
 
+pub use crate::client_info::ClientInfo;
+pub use crate::traffic::{DataStats, MsgBytes};
 pub use ocsp::{CertInfo, OCSP_PEER_LINK_INVALID_TYPE, OCSP_PEER_REJECT_TYPE, OcspPeerEvent};
 pub use response::{ClientRequest, Data, EventFilter, ServerApiResponse, UserInfo, decode_request};
 
@@ -66,42 +66,6 @@ pub struct ServerId {
     pub host: String,
     /// Its identity.
     pub id: String,
-}
-
-/// Messages and bytes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct MsgBytes {
-    /// Messages.
-    pub msgs: i64,
-    /// Bytes of their headers and payloads.
-    pub bytes: i64,
-}
-
-/// Messages and bytes, with the share of each kind of link where it is known.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct DataStats {
-    /// Messages.
-    pub msgs: i64,
-    /// Bytes of their headers and payloads.
-    pub bytes: i64,
-    /// Share of gateways.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub gateways: Option<MsgBytes>,
-    /// Share of routes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub routes: Option<MsgBytes>,
-    /// Share of leafnodes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub leafs: Option<MsgBytes>,
-}
-
-impl DataStats {
-    /// Totals without shares, as connections and routes have them.
-    pub fn total(msgs: i64, bytes: i64) -> Self {
-        Self { msgs, bytes, ..Self::default() }
-    }
 }
 
 /// Periodic figures of a server, also the answer to a request for them.
@@ -186,59 +150,6 @@ pub struct GatewayStat {
     pub received: DataStats,
     /// The number of inbound connections.
     pub inbound_connections: i64,
-}
-
-/// A client as events describe it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-#[expect(missing_docs, reason = "the fields are the reference's names and say what they are")]
-pub struct ClientInfo {
-    #[serde(skip_serializing_if = "is_zero")]
-    pub start: Time,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub host: String,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub id: u64,
-    #[serde(rename = "acc", skip_serializing_if = "is_zero")]
-    pub account: String,
-    #[serde(rename = "svc", skip_serializing_if = "is_zero")]
-    pub service: String,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub user: String,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub name: String,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub lang: String,
-    #[serde(rename = "ver", skip_serializing_if = "is_zero")]
-    pub version: String,
-    #[serde(with = "nanos", skip_serializing_if = "is_zero")]
-    pub rtt: Duration,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub server: String,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub cluster: String,
-    #[serde(rename = "alts", skip_serializing_if = "is_zero")]
-    pub alternates: Vec<String>,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub stop: Time,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub jwt: String,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub issuer_key: String,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub name_tag: String,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub tags: Vec<String>,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub kind: String,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub client_type: String,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub client_id: String,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub nonce: String,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub reply: String,
 }
 
 /// A client connected.

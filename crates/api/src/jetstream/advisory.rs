@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::cluster::PeerInfo;
 use super::policy;
 use super::stream::StreamState;
-use crate::event::ClientInfo;
+use crate::client_info::ClientInfo;
 use crate::optional::{is_zero, null_is_zero};
 use crate::time::Time;
 

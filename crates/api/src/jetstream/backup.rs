@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::response::Body;
+use super::body::Body;
 use crate::duration::Nanos;
 use crate::optional::is_zero;
 use crate::time::Time;

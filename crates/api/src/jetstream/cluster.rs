@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::policy;
-use super::stream::{Placement, Retention};
+use super::stream_policies::{Placement, Retention};
 use crate::duration::Nanos;
 use crate::optional::is_zero;
 use crate::time::Time;

@@ -5,8 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::body::Body;
 use super::policy;
-use super::response::Body;
 use crate::optional::is_zero;
 use crate::time::Time;
 

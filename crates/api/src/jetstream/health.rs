@@ -3,9 +3,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::body::Body;
 use super::jobs::Jobs;
 use super::policy;
-use super::response::Body;
 use crate::duration::Nanos;
 use crate::optional::is_zero;
 use crate::time::Time;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::account::Limits;
-use super::stream::{Storage, StreamConfig};
+use super::stream_documents::{Storage, StreamConfig};
 use super::subjects;
 use crate::ApiError;
 use crate::duration::Nanos;

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use super::API_LEVEL;
-use super::consumer::{AckPolicy, ConsumerConfig, PriorityPolicy};
-use super::stream::{PersistMode, StreamConfig};
+use super::consumer_documents::{AckPolicy, ConsumerConfig, PriorityPolicy};
+use super::stream_documents::{PersistMode, StreamConfig};
 
 /// The level of the API that a stream or consumer needs.
 pub const REQUIRED_LEVEL: &str = "_nats.req.level";

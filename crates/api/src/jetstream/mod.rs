@@ -6,15 +6,18 @@
 pub mod account;
 pub mod advisory;
 pub mod backup;
+mod body;
 pub mod client;
 pub mod cluster;
 pub mod consumer;
+mod consumer_documents;
 pub mod dead_letters;
 pub mod decode;
 pub mod health;
 pub mod jobs;
 pub mod limits;
 pub mod metadata;
+mod metadata_options;
 pub mod name;
 pub mod option_keys;
 pub mod publish_scope;
@@ -23,6 +26,8 @@ pub mod request;
 pub mod response;
 pub mod staging;
 pub mod stream;
+mod stream_documents;
+mod stream_policies;
 mod subjects;
 
 /// Level of the API that this server speaks. Clients choose features by it.

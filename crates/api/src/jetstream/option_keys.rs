@@ -4,7 +4,7 @@
 //! update request is decoded, so permission checks, replicas and earlier releases all see the proper key. Stored
 //! configurations, backups and imports are never renamed: there, another spelling has no effect.
 
-use super::consumer::Extension;
+use super::consumer_documents::Extension;
 use super::health::Kind;
 use super::metadata::Metadata;
 

@@ -2,8 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::consumer::{ConsumerAction, ConsumerConfig, metadata_options};
-use super::stream::{Placement, StreamConfig, StreamState};
+use super::consumer_documents::{ConsumerAction, ConsumerConfig};
+use super::metadata_options;
+use super::stream_documents::{Placement, StreamConfig, StreamState};
 use crate::duration::Nanos;
 use crate::optional::is_zero;
 use crate::time::Time;

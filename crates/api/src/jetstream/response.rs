@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::account::AccountStats;
-use super::consumer::ConsumerInfo;
-use super::stream::{StoredMessage, StreamConfig, StreamInfo, StreamState};
+pub use super::body::Body;
+use super::consumer_documents::ConsumerInfo;
+use super::stream_documents::{StoredMessage, StreamConfig, StreamInfo, StreamState};
 use crate::ApiError;
 use crate::duration::Nanos;
 use crate::optional::{is_zero, null_is_zero};
@@ -19,12 +20,6 @@ pub const NAMES_LIMIT: i64 = 1024;
 pub const LIST_LIMIT: i64 = 256;
 /// Most subjects with their counts on a page.
 pub const SUBJECTS_LIMIT: i64 = 100_000;
-
-/// Members of a response.
-pub trait Body: Default + Serialize {
-    /// Type of the response.
-    const TYPE: &'static str;
-}
 
 /// A response. On failure the members keep their zero values, and those that are always written are.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

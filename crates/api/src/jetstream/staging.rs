@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::consumer::ConsumerConfig;
-use super::response::Body;
-use super::stream::{StoredMessage, StreamConfig, StreamSource, StreamState};
+use super::body::Body;
+use super::consumer_documents::ConsumerConfig;
+use super::stream_documents::{StoredMessage, StreamConfig, StreamSource, StreamState};
 use crate::optional::is_zero;
 use crate::time::Time;
 

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::subsz::SublistStats;
-use crate::event::DataStats;
 use crate::optional::{is_zero, null_is_zero};
 use crate::query::{Query, QueryError};
 use crate::time::Time;
+use crate::traffic::DataStats;
 
 /// The accounts of a server, or one of them in detail.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::validate::fill_inactive_threshold;
-use super::{
-    AckPolicy, ConsumerAction, ConsumerConfig, DeliverPolicy, features, metadata_options, validate_create,
-};
+use super::{AckPolicy, ConsumerAction, ConsumerConfig, DeliverPolicy, features, validate_create};
 use crate::ApiError;
 use crate::error::jetstream::ErrorCode;
 use crate::jetstream::account::Limits;
@@ -13,7 +11,7 @@ use crate::jetstream::limits::{AccountLimits, ServerLimits};
 use crate::jetstream::name::{self, NAME_BYTES_MAX};
 use crate::jetstream::request::CreateConsumerRequest;
 use crate::jetstream::stream::{Retention, StreamConfig};
-use crate::jetstream::{metadata, subjects};
+use crate::jetstream::{metadata, metadata_options, subjects};
 
 /// The consumers of a stream.
 pub trait Consumers {

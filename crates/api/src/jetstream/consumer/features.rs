@@ -1,20 +1,13 @@
 //! Checks of the options that the reference does not have.
 
-use super::{AckPolicy, ConsumerConfig, DeliverPolicy, Extension, OrderingKey, metadata_options};
+use super::{AckPolicy, ConsumerConfig, DeliverPolicy, Extension, OrderingKey};
 use crate::ApiError;
 use crate::error::jetstream::ErrorCode;
 use crate::jetstream::stream::StreamConfig;
-use crate::jetstream::subjects;
+use crate::jetstream::{metadata_options, subjects};
 
 /// Longest subject for dead letters, in bytes.
 const DEAD_LETTER_SUBJECT_BYTES_MAX: usize = 1024;
-
-pub(super) fn fill(config: &mut ConsumerConfig) {
-    metadata_options::fill(config);
-    if !config.ordering_key.is_empty() && config.max_ack_pending_per_subject == 0 {
-        config.max_ack_pending_per_subject = 1;
-    }
-}
 
 /// What comes after everything that the reference checks, so that its answers stay as they are.
 pub(super) fn check(config: &ConsumerConfig, stream: &StreamConfig) -> Result<(), ApiError> {

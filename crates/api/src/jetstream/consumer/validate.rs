@@ -94,7 +94,7 @@ fn fill(
     pedantic: bool,
 ) -> Result<(), ApiError> {
     fill_negative(config, pedantic)?;
-    features::fill(config);
+    config.fill_options();
     if config.is_pull() && config.max_waiting == 0 {
         config.max_waiting = WAITING_DEFAULT;
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use super::validate::{Context, invalid};
+use super::context::{Context, invalid};
 use super::{External, SourceConsumer, StreamConfig, StreamSource, SubjectTransform};
 use crate::ApiError;
 use crate::error::jetstream::ErrorCode;

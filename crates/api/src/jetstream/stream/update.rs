@@ -1,11 +1,12 @@
 //! What of a stream may change.
 
+use super::context::{Context, invalid};
 use super::sealing::seal;
-use super::validate::{Context, check, check_overlap, check_stream_count, invalid};
+use super::validate::{check, check_overlap, check_stream_count};
 use super::{Retention, StreamConfig};
 use crate::ApiError;
 use crate::error::jetstream::ErrorCode;
-use crate::jetstream::consumer::ConsumerConfig;
+use crate::jetstream::consumer_documents::ConsumerConfig;
 use crate::jetstream::limits::{AccountView, ServerLimits, check_room};
 use crate::jetstream::metadata;
 use crate::jetstream::request::StreamRequest;

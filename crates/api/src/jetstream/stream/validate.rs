@@ -2,8 +2,7 @@
 //!
 //! The order of the checks is part of the contract: a configuration with several faults is refused for the first.
 
-use std::fmt::Display;
-
+use super::context::{Context, invalid};
 use super::origin::{self, Origins};
 use super::{Discard, PersistMode, Retention, Storage, StreamConfig};
 use crate::ApiError;
@@ -30,19 +29,6 @@ const SHORTEST_MARKER_TTL: Nanos = Nanos::from_secs(1);
 
 /// Subjects that only a stream without acknowledgements may store: those that acknowledgements themselves travel on.
 const INTERNAL: [&str; 3] = ["$JS.>", "$JSC.>", "$NRG.>"];
-
-/// What a configuration is checked against.
-#[derive(Clone, Copy)]
-pub(super) struct Context<'a> {
-    pub(super) server: &'a ServerLimits,
-    pub(super) account: &'a AccountView<'a>,
-    /// Refuse what would otherwise be put right.
-    pub(super) pedantic: bool,
-}
-
-pub(super) fn invalid(text: impl Display) -> ApiError {
-    ErrorCode::STREAM_INVALID_CONFIG.because(text)
-}
 
 /// The refusal of what a client that is not pedantic has put right for it.
 fn unless_lax(pedantic: bool, text: &str) -> Result<(), ApiError> {

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Deserializer};
 
-use super::{ConsumerConfig, Extension, Update, features};
+use super::consumer_documents::{ConsumerConfig, Extension, Update};
 use crate::ApiError;
 use crate::jetstream::option_keys;
 
@@ -57,7 +57,14 @@ impl ConsumerConfig {
 
     /// Sets the fields of Myelin's options from the metadata, as a server does when it admits the consumer.
     pub fn fill_options(&mut self) {
-        features::fill(self);
+        for option in Extension::ALL {
+            if !option.is_set(self) {
+                option.copy_to_field(self);
+            }
+        }
+        if !self.ordering_key.is_empty() && self.max_ack_pending_per_subject == 0 {
+            self.max_ack_pending_per_subject = 1;
+        }
     }
 
     /// This configuration as an update that removes the options of `present` which it omits.
@@ -110,7 +117,7 @@ fn names_field(request: &[u8], field: &str) -> bool {
 }
 
 /// Decodes the configuration of a create or update request, and gives its options their proper keys.
-pub(in crate::jetstream) fn deserialize_request<'de, D: Deserializer<'de>>(
+pub(super) fn deserialize_request<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<ConsumerConfig, D::Error> {
     let mut config = ConsumerConfig::deserialize(deserializer)?;
@@ -167,15 +174,6 @@ pub(super) fn check_omissions(update: &ConsumerConfig, present: &ConsumerConfig)
 pub(super) fn strip_removals(update: &mut ConsumerConfig, present: &ConsumerConfig) {
     for option in unset(update, present) {
         update.metadata.retain(|key, value| key != option.key() || *value != option.off());
-    }
-}
-
-/// Copies the options into the fields that are not set.
-pub(super) fn fill(config: &mut ConsumerConfig) {
-    for option in Extension::ALL {
-        if !option.is_set(config) {
-            option.copy_to_field(config);
-        }
     }
 }
 

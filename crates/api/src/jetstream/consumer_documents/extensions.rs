@@ -49,7 +49,7 @@ macro_rules! extensions {
             }
 
             /// The error for an invalid value.
-            pub(super) const fn code(self) -> ErrorCode {
+            pub(in crate::jetstream) const fn code(self) -> ErrorCode {
                 match self { $(Self::$name => ErrorCode::$code,)+ }
             }
 
@@ -64,7 +64,7 @@ macro_rules! extensions {
             }
 
             /// Sets its field, or says what is wrong with the text.
-            pub(super) fn set(self, config: &mut ConsumerConfig, text: &str) -> Result<(), &'static str> {
+            pub(in crate::jetstream) fn set(self, config: &mut ConsumerConfig, text: &str) -> Result<(), &'static str> {
                 match self { $(Self::$name => config.$field = Text::from_text(text)?,)+ }
                 Ok(())
             }
@@ -109,7 +109,7 @@ pub enum Update {
 
 impl Extension {
     /// The value of an unset field. As metadata, it removes the option.
-    pub(super) fn off(self) -> String {
+    pub(in crate::jetstream) fn off(self) -> String {
         self.value(&ConsumerConfig::default())
     }
 
@@ -133,7 +133,7 @@ impl Extension {
 
 impl ConsumerConfig {
     /// A deadline below a second is probably a number of seconds in a field of nanoseconds.
-    pub(super) fn has_short_deadline(&self) -> bool {
+    pub(in crate::jetstream) fn has_short_deadline(&self) -> bool {
         !self.deadline.is_zero() && self.deadline < Nanos::from_secs(1)
     }
 }
