@@ -1,7 +1,7 @@
-//! Dependency rules between the child modules of a crate or module: layers, or just the absence of cycles.
+//! Dependency rules between the child modules of a crate or module: no cycles anywhere, and layers in some places.
 //!
-//! Paths that start with `crate` or `super` are resolved, including `use` groups and re-exports of the crate
-//! root. Test code is exempt.
+//! Paths that start with `crate` or `super` are resolved, including `use` groups and the re-exports of the
+//! parent. Children may use the items that their parent defines. Test code is exempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -93,37 +93,8 @@ const SHARD_LAYERS: &[&[&str]] = &[
 const FILE_STORE_LAYERS: &[&[&str]] =
     &[&["format"], &["files"], &["blocks"], &["query", "runs"], &["checkpoint"], &["recovery"], &["store"]];
 
-/// Source directories whose top-level modules must not form a cycle.
-const ACYCLIC: &[&str] = &[
-    "broker/cli/src/",
-    "crates/engine/src/base/",
-    "crates/engine/src/machines/",
-    "crates/engine/src/peer/",
-    "crates/engine/src/planning/",
-    "crates/engine/src/runtime/",
-    "crates/engine/src/storage/",
-    "crates/jetstream/src/",
-    "crates/jetstream/src/consumer/leader/",
-    "crates/jetstream/src/consumer/state/",
-    "crates/store/src/stream/file/blocks/",
-    "crates/store/src/stream/file/checkpoint/",
-    "crates/store/src/stream/file/files/",
-    "crates/store/src/stream/file/format/",
-    "crates/store/src/stream/file/query/",
-    "crates/store/src/stream/file/recovery/",
-    "crates/store/src/stream/file/runs/",
-    "operator/src/autoscaler/",
-    "operator/src/cluster/config/",
-    "operator/src/cluster/tenancy/",
-    "operator/src/connection/",
-    "operator/src/convert/",
-    "operator/src/external_metrics/",
-    "operator/src/jetstream/",
-    "operator/src/live/",
-    "operator/src/nats/",
-    "operator/src/objects/",
-    "operator/src/sources/",
-];
+/// The directories of the packages that make up the product.
+const PRODUCT: [&str; 3] = ["broker/", "crates/", "operator/"];
 
 /// For each top-level module, the modules it imports and the place of the first such import.
 type Graph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, String>>;
@@ -140,8 +111,15 @@ pub(crate) fn check(files: &Files) -> Vec<Finding> {
     findings.extend(check_layers(files, "crates/store/src/stream/file/", FILE_STORE_LAYERS));
     findings.extend(check_layers(files, "operator/src/", OPERATOR_LAYERS));
     findings.extend(check_layers(files, "operator/src/cluster/", CLUSTER_LAYERS));
-    findings.extend(ACYCLIC.iter().flat_map(|root| check_cycles(&graph(files, root))));
+    findings.extend(source_directories(files).into_iter().flat_map(|root| check_cycles(&graph(files, root))));
     findings
+}
+
+/// Each `src` directory of the product, and every directory below it.
+fn source_directories(files: &Files) -> BTreeSet<&str> {
+    let paths = files.keys().filter(|path| PRODUCT.iter().any(|top| path.starts_with(top)));
+    let directories = paths.flat_map(|path| path.match_indices('/').map(|(end, _)| &path[..=end]));
+    directories.filter(|directory| directory.contains("/src/") && !directory.contains("/tests/")).collect()
 }
 
 fn check_layers(files: &Files, root: &str, layers: &[&[&str]]) -> Vec<Finding> {
@@ -193,11 +171,15 @@ fn graph<'a>(files: &'a Files, root: &str) -> Graph<'a> {
         files.iter().filter_map(|(path, text)| Some((path, module_path(path, root)?, text))).collect();
     let mut graph: Graph<'a> = sources.iter().map(|(_, module, _)| (module[0], BTreeMap::new())).collect();
     let mut owners: BTreeMap<&str, &str> = graph.keys().map(|module| (*module, *module)).collect();
-    let lib = tokens(files.get(&format!("{root}lib.rs")).map_or("", String::as_str));
-    for statement in lib.split(|token| token.0 == ";") {
-        let mut words = statement.iter().map(|token| token.0).skip_while(|word| *word != "use");
-        if let Some(module) = words.find(|word| graph.contains_key(word)) {
-            for word in words.filter(|word| word.starts_with(is_word)) {
+    let parent =
+        [format!("{root}lib.rs"), format!("{root}mod.rs"), format!("{}.rs", root.trim_end_matches('/'))];
+    let parent = tokens(parent.iter().find_map(|path| files.get(path)).map_or("", String::as_str));
+    for statement in parent.split(|token| token.0 == ";") {
+        let words = statement.iter().map(|token| token.0).skip_while(|word| *word != "use").skip(1);
+        let is_own_path = |word: &str| word == "self" || (word == "crate" && root.ends_with("src/"));
+        let mut words = words.filter(|word| word.starts_with(is_word) && !is_own_path(word));
+        if let Some(module) = words.next().filter(|word| graph.contains_key(word)) {
+            for word in words {
                 owners.entry(word).or_insert(module);
             }
         }
@@ -219,7 +201,8 @@ fn graph<'a>(files: &'a Files, root: &str) -> Graph<'a> {
 fn module_path<'a>(path: &'a str, root: &str) -> Option<Vec<&'a str>> {
     let module: Vec<_> =
         path.strip_prefix(root)?.strip_suffix(".rs")?.trim_end_matches("/mod").split('/').collect();
-    (!matches!(module[0], "lib" | "main" | "mod") && !module.contains(&"tests")).then_some(module)
+    let is_test = module.iter().any(|name| *name == "tests" || name.ends_with("_tests"));
+    (!matches!(module[0], "lib" | "main" | "mod") && !is_test).then_some(module)
 }
 
 fn is_word(c: char) -> bool {
@@ -247,7 +230,8 @@ fn tokens(text: &str) -> Vec<Token<'_>> {
 fn root_names<'a>(tokens: &[Token<'a>], absolute: &[&str], depth: usize) -> Vec<Token<'a>> {
     let prefixes = [absolute.to_vec(), ["super", ":", ":"].repeat(depth)];
     let mut names = Vec::new();
-    for start in 0..tokens.len() {
+    // The end of `super::super::` is not a path of its own.
+    for start in (0..tokens.len()).filter(|start| *start < 3 || tokens[start - 3].0 != "super") {
         let rest = &tokens[start..];
         let Some(prefix) = prefixes
             .iter()
@@ -308,6 +292,22 @@ mod tests {
             let files =
                 files(&[("outer/mod.rs", "use high::A;"), ("outer/low/a.rs", text), ("outer/high.rs", "")]);
             assert_eq!(check_layers(&files, "src/outer/", &[&["low"], &["high"]]).len(), errors, "{text}");
+        }
+    }
+
+    #[test]
+    fn every_directory_of_the_product_is_checked_for_cycles() {
+        for (directory, parent, back, errors) in [
+            ("crates/new/src/x/y", "/mod.rs", "use super::A;", 2),
+            ("broker/cli/src/x", ".rs", "use crate::x::A;", 2),
+            ("crates/new/src/x/y", "/mod.rs", "use super::Own;", 0),
+            ("crates/new/src/x/y", "/mod.rs", "use super::super::a;", 0),
+            ("testing/sim/src/x", "/mod.rs", "use super::A;", 0),
+        ] {
+            let texts =
+                [(parent, "pub use self::a::A; struct Own;"), ("/a.rs", "use super::b;"), ("/b.rs", back)];
+            let files = texts.map(|(name, text)| (format!("{directory}{name}"), text.to_owned()));
+            assert_eq!(check(&Files::from(files)).len(), errors, "{directory}: {back}");
         }
     }
 
