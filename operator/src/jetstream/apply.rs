@@ -11,8 +11,8 @@ use super::asset::{Asset, Found, Status, Target};
 use super::compare::{changes, fields, overlay};
 use super::plan::{Config, Plan, Step, normal_consumer, normal_stream, stream_request};
 use super::pool::Shared;
-use super::reconciler::Reconciler;
 use super::report::Decision;
+use super::resource::Reconciler;
 use crate::connection::jetstream::Js;
 use crate::connection::problem::Problem;
 

@@ -14,7 +14,7 @@ use kube::runtime::events::{Event, EventType};
 
 use super::apply::Site;
 use super::asset::{Asset, Found, Status, Target};
-use super::reconciler::Reconciler;
+use super::resource::Reconciler;
 use super::{report, volume_losses};
 use crate::connection::problem::Problem;
 use crate::events;

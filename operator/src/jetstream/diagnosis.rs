@@ -9,7 +9,7 @@ use crd::conditions::Reason;
 use kube::Api;
 
 use super::asset::{Asset, Found};
-use super::reconciler::Reconciler;
+use super::resource::Reconciler;
 use crate::connection::jetstream::Js;
 use crate::connection::problem::Problem;
 

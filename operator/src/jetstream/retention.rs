@@ -6,7 +6,7 @@ use api::jetstream::stream::{Retention, StreamInfo};
 use kube::runtime::events::EventType;
 
 use super::asset::{Asset, Status};
-use super::reconciler::Reconciler;
+use super::resource::Reconciler;
 use super::state::State;
 use crate::connection::jetstream::Js;
 use crate::events;

@@ -13,7 +13,7 @@ use k8s_openapi::jiff::SignedDuration;
 use super::asset::{Asset, Found, Target};
 use super::declarations::Declaration;
 use super::index::ObjectKey;
-use super::reconciler::Reconciler;
+use super::resource::Reconciler;
 use super::state::State;
 use crate::connection::dependency::Dependency;
 use crate::connection::problem::Problem;

@@ -1,4 +1,4 @@
-//! The state of one reconcile of a stream, consumer or bucket, and its access to Kubernetes.
+//! The Kubernetes side of one reconcile: the Stream, Consumer or bucket resource, with its finalizer, status and events.
 //!
 //! A new resource costs a status write, an event, and a finalizer if it deletes its data. During a bulk apply, a new
 //! Consumer waits up to about a minute for its namespace's Streams, and starts once its stream is created.
