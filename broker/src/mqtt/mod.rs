@@ -41,7 +41,8 @@ pub use self::delayed_wills::DelayedWills;
 use crate::base::memory_limit;
 use crate::client::ClientService;
 
-/// Serves the MQTT connections that `clients` accepts, if MQTT is configured. Call it before that starts.
+/// Makes `clients` hand its MQTT connections to this module, if MQTT is configured. Call it before `clients` opens
+/// its listeners. Returns the server's delayed wills.
 pub fn install(clients: &Arc<ClientService>) -> Arc<DelayedWills> {
     let wills = Arc::new(DelayedWills::new(memory_limit::detect()));
     if clients.bus().options().mqtt.is_none() {
@@ -54,7 +55,7 @@ pub fn install(clients: &Arc<ClientService>) -> Arc<DelayedWills> {
     wills
 }
 
-/// The `mqtt` block of options that have one.
+/// The `mqtt` block. MQTT code runs only if the server has started with one, and a reload cannot remove it.
 fn settings(options: &Options) -> &config::options::Mqtt {
     options.mqtt.as_ref().unwrap_or_else(|| unreachable!("a reload cannot remove the listener"))
 }

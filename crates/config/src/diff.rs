@@ -1,4 +1,4 @@
-//! What changed between two sets of options, and what each change asks for.
+//! Lists the options that differ between two configurations, each with its reload class.
 
 mod links;
 mod login;
@@ -35,20 +35,20 @@ use compare_fields;
 pub struct Change {
     /// Its dotted path with canonical names.
     pub path: String,
-    /// Its name in the reload texts of the reference server.
+    /// Its name in nats-server's reload errors.
     pub field: &'static str,
     /// The old value; secrets are not shown.
     pub old: String,
     /// The new value; secrets are not shown.
     pub new: String,
-    /// What the change asks for.
+    /// Whether a reload can apply the change.
     pub class: ReloadClass,
-    /// What is refused, where the reference server shows no values.
+    /// The end of nats-server's error, if that error shows no values.
     refused: Option<&'static str>,
 }
 
 impl Change {
-    /// The text of a refused reload.
+    /// The error of a reload that cannot apply this change.
     pub fn refusal(&self) -> String {
         if let Some(refused) = self.refused {
             return format!("config reload not supported for {refused}");
@@ -110,7 +110,7 @@ impl Differ {
         }
     }
 
-    /// Compares two blocks, which are shown by their `Debug` form: secrets print nothing there.
+    /// Compares two blocks. They are shown in their `Debug` form, which hides secrets.
     fn compare_block<T: PartialEq + Debug>(&mut self, path: &str, field: &'static str, old: &T, new: &T) {
         if old != new {
             self.push(path, field, format!("{old:?}"), format!("{new:?}"));
@@ -126,7 +126,7 @@ impl Differ {
 
     fn listen(&mut self, old: &Listen, new: &Listen) {
         self.compare("host", "Host", &old.address.host, &new.address.host);
-        // A random port has no number that could differ.
+        // A change from or to a random port is ignored, as in nats-server.
         if old.address.port != Port::Random && new.address.port != Port::Random {
             self.compare("port", "Port", &old.address.port, &new.address.port);
         }
@@ -147,7 +147,7 @@ impl Differ {
         } except http, https);
     }
 
-    /// Compares host and port of an address apart.
+    /// Reports the host and the port of an address as separate changes.
     fn address(
         &mut self,
         [host_path, port_path]: [&str; 2],
@@ -158,7 +158,7 @@ impl Differ {
         let host = |address: Option<&Address>| address.map(|address| address.host.clone());
         let port = |address: Option<&Address>| address.map(|address| address.port);
         self.compare(host_path, host_field, &host(old), &host(new));
-        // A server compares the port that it has bound, so here a random one has no number that could differ.
+        // A change from or to a random port is ignored, because only the running server knows its number.
         if !port(old).zip(port(new)).is_some_and(|(old, new)| old == Port::Random || new == Port::Random) {
             self.compare(port_path, port_field, &port(old), &port(new));
         }
@@ -232,7 +232,7 @@ impl Differ {
         }
     }
 
-    /// A directory that is not in use may change, and one that is may go together with JetStream.
+    /// `store_dir` may change while JetStream is disabled, and may be removed by the reload that disables it.
     fn store_dir(&mut self, old: &Options, new: &Options) {
         if old.store_dir == new.store_dir {
             return;
@@ -248,7 +248,7 @@ impl Differ {
         }
     }
 
-    /// An active limit may grow, and may be removed together with JetStream.
+    /// While JetStream is enabled, a limit may only grow, or be removed by the reload that disables JetStream.
     fn storage_limit(
         &mut self,
         path: &str,
@@ -410,7 +410,7 @@ mod tests {
         diff(&options(old), &options(new))
     }
 
-    /// Texts of the reference server for the same pairs of files.
+    /// The expected texts are nats-server's errors for the same files.
     #[test]
     fn refusals_have_the_texts_of_the_reference() {
         for (old, new, expected) in [
@@ -463,7 +463,7 @@ mod tests {
             ("jetstream {}", "jetstream {max_file: 4}", "jetstream dynamic max memory and store"),
             ("jetstream {max_mem: 5}", "jetstream {}", "jetstream max memory and max store"),
             ("jetstream {domain: a}", "jetstream {domain: b}", "JetStreamDomain: old=a, new=b"),
-            // The reference switches it while it runs.
+            // nats-server can reload this option.
             ("port: 1", "port: 1, jetstream: true", "JetStream: old=false, new=true"),
             ("jetstream {store_dir: a}", "jetstream: false", "JetStream: old=true, new=false"),
         ] {

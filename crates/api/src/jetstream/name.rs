@@ -1,4 +1,4 @@
-//! Names, descriptions and metadata: what they may be and how long.
+//! Valid names of streams, consumers and priority groups, and the size limits of their configurations.
 
 use std::collections::BTreeMap;
 
@@ -6,20 +6,20 @@ use std::collections::BTreeMap;
 pub const NAME_BYTES_MAX: usize = 255;
 /// Longest description in bytes.
 pub const DESCRIPTION_BYTES_MAX: usize = 4 * 1024;
-/// Most bytes of all names and values of metadata together.
+/// Largest total size of the keys and values in `metadata`, in bytes.
 pub const METADATA_BYTES_MAX: usize = 128 * 1024;
 
 /// Longest name of a priority group in bytes.
 const GROUP_BYTES_MAX: usize = 16;
 
-/// Whether a stream or consumer may have this name, its length aside.
+/// Whether this is a valid stream or consumer name. The caller checks [`NAME_BYTES_MAX`].
 pub fn is_valid(name: &str) -> bool {
     let refused =
         |byte| matches!(byte, b' ' | b'\t' | b'\r' | b'\n' | b'\x0c' | b'.' | b'*' | b'>' | b'\\' | b'/');
     !name.is_empty() && !name.bytes().any(refused)
 }
 
-/// Whether a name holds what separates folders of a path.
+/// Whether a name contains `/` or `\`.
 pub fn has_path_separator(name: &str) -> bool {
     name.contains(['\\', '/'])
 }
@@ -30,7 +30,7 @@ pub fn is_valid_group(name: &str) -> bool {
     (1..=GROUP_BYTES_MAX).contains(&name.len()) && name.bytes().all(allowed)
 }
 
-/// Bytes of all names and values.
+/// The size that counts against [`METADATA_BYTES_MAX`].
 pub(super) fn metadata_bytes(metadata: &BTreeMap<String, String>) -> usize {
     metadata.iter().map(|(name, value)| name.len() + value.len()).sum()
 }

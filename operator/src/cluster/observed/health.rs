@@ -1,7 +1,7 @@
 //! The state of the meta group and the streams' Raft groups, assembled from the servers' reports.
 //!
-//! Two kinds of lag are normal. A replica that rebalancing adds is no fault at all, because the old ones serve until it
-//! has caught up. Other lag is a fault that holds up restarts, but only `CatchingUp` for a grace period.
+//! A replica that rebalancing adds may lag, because the old replicas serve until it has caught up. Any other lagging
+//! replica delays restarts. The state is then `CatchingUp` during a grace period, and degraded afterwards.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ pub struct Input<'a> {
     pub servers: &'a [Server],
     /// The status written by the previous reconcile.
     pub recorded: &'a MetaGroup,
-    /// Whether the pinned id may be dropped once every server is known to be empty.
+    /// Whether the recorded cluster id may be forgotten once every server reports an empty store.
     pub may_reset: bool,
     /// The NATS cluster name, if the meta group may have members in other clusters.
     pub linked_as: Option<&'a str>,
@@ -46,7 +46,7 @@ pub struct Input<'a> {
 pub enum State {
     /// No server answers, or none belongs to a cluster yet.
     Unknown,
-    /// The cluster id is pinned and every server is empty.
+    /// A cluster id is recorded, but every server has an empty store.
     DataLost,
     /// Too few voters answer to elect a meta leader.
     QuorumLost,
@@ -75,7 +75,7 @@ struct Fault {
 /// Raft health of a cluster.
 #[derive(Clone, Debug)]
 pub struct Health {
-    /// The status to publish. Its `cluster_id` is the id to pin.
+    /// The status to publish, with the cluster id that servers must have.
     pub meta: MetaGroup,
     /// The overall state.
     pub state: State,
@@ -98,7 +98,7 @@ pub struct Health {
     faults: Vec<Fault>,
     /// Servers that answer but have no contact with the leader of a shared meta group.
     cut_off: Vec<String>,
-    /// The faults that remain when being cut off is excused.
+    /// Like `faults`, but without those that follow from a server being in `cut_off`.
     local_faults: Vec<Fault>,
 }
 
@@ -185,8 +185,8 @@ impl Health {
         }
     }
 
-    /// Why `server` cannot restart with its volume. One that is cut off from its super-cluster does not wait for
-    /// the meta group: it adds nothing to that quorum, and the restart may be what repairs the link.
+    /// The reason to delay a restart of `server` that keeps its volume. A server without contact to its super-cluster
+    /// does not wait for the meta group, because it adds nothing to that quorum and the restart may repair the link.
     #[must_use]
     pub fn restart_obstacle(&self, server: &str) -> Option<String> {
         if !self.cut_off.iter().any(|name| name == server) {
@@ -195,15 +195,15 @@ impl Health {
         Some(self.local_faults.iter().find(|fault| fault.server != server)?.waiting_for.clone())
     }
 
-    /// Why a shared meta group cannot afford that a server loses its data. Unlike a restart, that can cost the
-    /// quorum for good, so the members of other clusters count too.
+    /// The reason to delay the replacement of a volume, if other clusters share the meta group. Unlike a restart, a
+    /// lost store can end the quorum permanently, so the members in other clusters must be healthy too.
     #[must_use]
     pub fn wipe_obstacle(&self) -> Option<String> {
         let is_at_risk = self.meta.leader.is_none() || self.has_weak_meta;
         (self.is_shared && is_at_risk).then(|| "the meta group's members in other clusters".to_owned())
     }
 
-    /// Why the cluster cannot do without the server `except`, or, given `None`, why it is not fully healthy.
+    /// The first fault of a server other than `except`, or a missing meta leader.
     /// The text completes the sentence "waiting for ...".
     #[must_use]
     pub fn obstacle(&self, except: Option<&str>) -> Option<String> {
@@ -225,7 +225,7 @@ impl Health {
         self.faults.iter().any(|fault| fault.server == server)
     }
 
-    /// The quorum that a rescue asks for. With no voter left, it continues from one survivor's catalogue.
+    /// The quorum that a rescue asks for. If no voter is left, the rescue uses the metadata of one survivor.
     #[must_use]
     pub fn rescue_quorum(&self) -> usize {
         self.voters.len().max(1)
@@ -240,7 +240,7 @@ impl Health {
     }
 }
 
-/// The state of a cluster with a meta leader and faults. Lag is not normal if a server is missing or cut off.
+/// The state of a cluster with a meta leader and faults. `CatchingUp` requires that every server knows that leader.
 fn classify_lag(input: &Input<'_>, meta: &MetaGroup) -> State {
     let has_leader = |server: &Server| server.meta().is_some_and(|view| !view.leader.is_empty());
     if input.is_lag_brief && count(input.servers, has_leader) >= input.replicas {
@@ -256,7 +256,8 @@ fn is_empty(server: &Server) -> bool {
     server.meta().is_some() && server.cluster_id().is_none()
 }
 
-/// The streams that a server reports as leaderless and no other leads. Elections in a healthy cluster do not count.
+/// The streams that one server reports as leaderless, and that no server leads. Empty unless the cluster is degraded,
+/// so that ordinary elections are not reported.
 fn leaderless(state: State, servers: &[&Server], led: &[Group]) -> Vec<String> {
     if !matches!(state, State::QuorumAtRisk | State::GroupsLagging) {
         return Vec::new();
@@ -294,7 +295,7 @@ fn strangers(input: &Input<'_>, meta: &MetaGroup, leader: Option<&MetaClusterInf
     offline.map(|peer| peer.name.clone()).filter(is_stranger).collect()
 }
 
-/// The votes that elect a meta leader. A rescue lowers the number that the servers report.
+/// The number of votes that elect a meta leader. A rescue lowers the number that the servers report.
 fn quorum<'a>(views: impl Iterator<Item = &'a MetaClusterInfo>, meta: &MetaGroup) -> usize {
     let reported = views.map(|view| view.quorum_needed).max().filter(|needed| *needed > 0);
     usize::try_from(reported.unwrap_or(meta.size / 2 + 1)).unwrap_or(usize::MAX)
@@ -346,7 +347,8 @@ fn cut_off(survivors: &[&Server], leader: Option<&MetaClusterInfo>) -> Vec<Strin
     survivors.iter().filter(is_cut_off).map(|server| server.name.clone()).collect()
 }
 
-/// The id of a super-cluster that all servers have joined. A cluster without streams gives up its own id for it.
+/// The id of a super-cluster, once all servers have joined it. It replaces the recorded id, since a cluster without
+/// streams adopts the super-cluster's.
 fn joined_id(input: &Input<'_>) -> Option<String> {
     let was_alone = input.linked_as.is_some() && input.recorded.linked_members.is_empty();
     let has_joined = |ordinal| {
@@ -380,7 +382,7 @@ fn faults(input: &Input<'_>, meta: &MetaGroup, groups: &[Group], excused: &[Stri
         }
     }
     for group in groups {
-        // A server of another cluster matters only to a stream that depends on it, as during a move.
+        // A lagging server of another cluster is a fault only if a stream's quorum is at risk, as during a move.
         let counts_all = group.name != META_GROUP && is_at_risk(group);
         let is_excused = |name: &String| group.name == META_GROUP && excused.contains(name);
         let counts = |name: &&String| counts_all || !(meta.linked_members.contains(name) || is_excused(name));

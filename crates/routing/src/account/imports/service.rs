@@ -1,4 +1,4 @@
-//! A service of another account.
+//! Service imports, which forward requests to the exporting account.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -8,37 +8,37 @@ use crate::account::{Account, Mapped};
 use crate::random::Random;
 use crate::trace::Latency;
 
-/// How a service answers.
+/// The number of responses that a request may get.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Response {
-    /// Once.
+    /// One response.
     Single,
-    /// Until there was no answer for the threshold, or an empty one.
+    /// Any number, until one is empty or none has come within the threshold.
     Many,
 }
 
-/// What an import of a service says.
+/// The settings of a service import.
 #[derive(Debug)]
 pub struct Request<'a, S> {
-    /// The account that asks.
+    /// The account that sends requests.
     pub importer: &'a Arc<Account<S>>,
-    /// The account that answers.
+    /// The account that has the service.
     pub exporter: &'a Arc<Account<S>>,
     /// Subject in the exporting account.
     pub subject: &'a [u8],
     /// Subject in the importing account, with placeholders.
     pub local: &'a [u8],
-    /// Identity of the export: no message goes through one twice.
+    /// The id of the export. A message crosses each export at most once.
     pub export: u64,
-    /// How it answers.
+    /// The number of responses that a request may get.
     pub response: Response,
-    /// In what time.
+    /// The export's `response_threshold`: how long a reply subject stays valid.
     pub threshold: Duration,
-    /// Tell the service who asks.
+    /// Whether the service gets the requester's details.
     pub share: bool,
 }
 
-/// A service of another account, as the importing account has it.
+/// An active service import.
 #[derive(Debug)]
 pub struct ServiceImport<S> {
     importer: Weak<Account<S>>,
@@ -46,13 +46,13 @@ pub struct ServiceImport<S> {
     subject: Box<[u8]>,
     local: Box<[u8]>,
     target: Renaming,
-    /// Identity of the export.
+    /// The id of the export.
     pub export: u64,
-    /// How it answers.
+    /// The number of responses that a request may get.
     pub response: Response,
-    /// In what time.
+    /// The export's `response_threshold`: how long a reply subject stays valid.
     pub threshold: Duration,
-    /// Tell the service who asks.
+    /// Whether the service gets the requester's details.
     pub share: bool,
     /// Whether message traces continue in the exporting account.
     pub allow_trace: bool,
@@ -63,7 +63,7 @@ pub struct ServiceImport<S> {
 }
 
 impl<S: Clone + PartialEq> ServiceImport<S> {
-    /// An import; replies made for it follow from `seed`.
+    /// Creates an import. `seed` seeds the reply subjects that are generated for its requests.
     pub fn new(request: &Request<'_, S>, make: MakeSink<S>, seed: u64) -> Result<Self, InvalidImport> {
         let Request { subject, local, .. } = *request;
         let target = match transform(subject, local)? {
@@ -74,7 +74,7 @@ impl<S: Clone + PartialEq> ServiceImport<S> {
             None if subject == local => Renaming::Same,
             None => Renaming::Fixed(subject.into()),
         };
-        // Without wildcards on the other side, whatever the local name says is one request.
+        // Only a transform has placeholders, which become wildcards in the subscription.
         let local = if matches!(target, Renaming::Mapped(_)) { local_pattern(local) } else { local.into() };
         Ok(Self {
             importer: Arc::downgrade(request.importer),
@@ -99,12 +99,12 @@ impl<S: Clone + PartialEq> ServiceImport<S> {
         Self { allow_trace, latency: latency.map(Arc::new), ..self }
     }
 
-    /// Subjects that lead to it in the importing account.
+    /// The subject pattern of requests in the importing account.
     pub fn local(&self) -> &[u8] {
         &self.local
     }
 
-    /// The subjects that it leads to in the exporting account, before mappings.
+    /// The subject pattern of requests in the exporting account, before mappings.
     pub fn subject(&self) -> &[u8] {
         &self.subject
     }
@@ -114,17 +114,18 @@ impl<S: Clone + PartialEq> ServiceImport<S> {
         matches!(self.target, Renaming::Same)
     }
 
-    /// The account that asks, unless it is gone.
+    /// The importing account, unless it was freed.
     pub fn importer(&self) -> Option<Arc<Account<S>>> {
         self.importer.upgrade()
     }
 
-    /// The account that answers, unless it is gone.
+    /// The exporting account, unless it was freed.
     pub fn exporter(&self) -> Option<Arc<Account<S>>> {
         self.exporter.upgrade()
     }
 
-    /// Where a request to `literal` goes in the exporting account, its own mappings included. `None` if nowhere.
+    /// The subject of a request to `literal` in the exporting account, after that account's mappings. `None` if the
+    /// request is dropped.
     pub fn target(&self, exporter: &Account<S>, literal: &[u8], random: &mut Random) -> Option<Vec<u8>> {
         let subject = self.target.apply(literal)?;
         let Some(mappings) = exporter.mappings() else { return Some(subject) };
