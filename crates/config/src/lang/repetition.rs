@@ -6,6 +6,8 @@ use super::value::{Entry, Kind, Value};
 use crate::diagnostic::Diagnostic;
 
 /// The keys of each protection that a block can have. Its replacement must have the protection too.
+///
+/// The parser knows no sections, so it cannot ask the schema. A test compares the aliases of the two.
 const PROTECTIONS: [(&str, &[&str]); 8] = [
     ("login", &["user", "username", "token", "users", "nkey", "auth_callout", "auth_hook"]),
     ("permissions", &["permission", "permissions", "default_permission", "default_permissions"]),
@@ -17,7 +19,15 @@ const PROTECTIONS: [(&str, &[&str]); 8] = [
     ),
     (
         "check of origins",
-        &["same_origin", "allowed_origin", "allowed_origins", "allow_origin", "allow_origins"],
+        &[
+            "same_origin",
+            "allowed_origin",
+            "allowed_origins",
+            "allow_origin",
+            "allow_origins",
+            "origin",
+            "origins",
+        ],
     ),
     ("encryption key", &["key", "ek", "encryption_key"]),
     ("proxy_required", &["proxy_required"]),
@@ -66,4 +76,20 @@ fn protections(value: &Value) -> BTreeSet<&'static str> {
         found.extend(protections(&entry.value));
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_alias_of_a_listed_key_is_listed() {
+        for listed in PROTECTIONS.iter().map(|(_, keys)| *keys).chain(RESTRICTIONS) {
+            let keys = crate::schema::keys().filter(|key| listed.contains(&key.name));
+            // Outside a user, `authorization` is the block with the logins.
+            for alias in keys.flat_map(|key| key.aliases).filter(|alias| **alias != "authorization") {
+                assert!(listed.contains(alias), "{alias} is missing from {listed:?}");
+            }
+        }
+    }
 }
