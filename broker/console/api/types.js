@@ -167,10 +167,8 @@
  * @property {number} streams
  * @property {{max_storage: number}} config
  * @property {MetaGroup} [meta_cluster]
- * @property {boolean} [volume_low]
- * @property {boolean} [volume_full]
  * @property {{age: number, interval: number, streams: number, uploaded_bytes: number, error?: string}} [backup]
- * @property {{quarantined: string[], clock_skew_millis: number, slow_disk: boolean}} [faults]
+ * @property {Reported[]} [problems]
  * @property {{stream_detail?: {cluster?: Cluster}[]}[]} [account_details]
  */
 

@@ -1,4 +1,4 @@
-// Problems as the views show them. The server decides those of accounts, streams and consumers.
+// Problems as the views show them. The servers decide their own, and those of accounts, streams and consumers.
 
 /** @import { Account, Health, Report, Reported, Unavailable } from '../api/types.js' */
 import { bytes, count, plural, sentence } from './format.js';

@@ -1,6 +1,7 @@
 //! `/jsz`: JetStream of this server, and the parts of it that other pages show.
 
 mod gather;
+mod problems;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -50,6 +51,7 @@ pub fn jsz(reporter: &Reporter, options: &JszOptions) -> Result<Jsz, PageError> 
     page.backup = engine.backup_status();
     (page.volume_low, page.volume_full) = (engine.is_volume_low(), engine.is_volume_full());
     page.faults = options.faults.then(|| faults(reporter, engine));
+    page.problems = page.faults.as_ref().map(|faults| problems::of(&page, faults));
     page.streams = entries.iter().map(|entry| streams(entry)).sum();
     page.consumers = entries.iter().map(|entry| consumers(entry)).sum();
     if options.raft {

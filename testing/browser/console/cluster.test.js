@@ -37,7 +37,8 @@ test('quarantined streams and a move in progress are shown', () =>
   visit(browser, servers[0].consoleUrl, async (page) => {
     await rewriteResponses(page, (response) => {
       const { data, server } = response;
-      if (data?.faults && server.name === 'demo-1') data.faults.quarantined.push('SHOP/ORDERS');
+      const detail = 'Closed after an internal error: SHOP/ORDERS';
+      if (server?.name === 'demo-1') data?.problems?.push({ severity: 'critical', kind: 'Quarantined', detail });
       const current = { account: 'SHOP', stream: 'ORDERS', from: 'demo-1', to: 'demo-3' };
       if (data?.meta_cluster?.rebalance)
         Object.assign(data.meta_cluster.rebalance, { state: 'moving', pending_moves: 4, current });

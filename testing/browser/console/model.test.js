@@ -206,6 +206,96 @@ test('payloads and configurations keep their values', () => {
   );
 });
 
+test('a server has the problems that it reports, and is unchecked without a report', () => {
+  const shown = (/** @type {unknown} */ jetstream) =>
+    serverProblems(/** @type {any} */ ({ name: 'a', jetstream })).map((it) => `${it.tone} ${it.where} ${it.label}`);
+  const problems = [{ severity: 'critical', kind: 'BackupBehind', detail: 'late' }];
+  assert.deepEqual([{ problems }, { problems: [] }, {}, undefined].map(shown), [
+    ['bad a Backup behind'],
+    [],
+    ['info a Unchecked'],
+    [],
+  ]);
+});
+
+test('the blocking message is the last before the waiting one with the same key', async () => {
+  assert.deepEqual(keyOf('tokens:3,2', stored(1, 'a.b.c.d')), { key: 'c.b', filters: ['*.b.c', '*.b.c.>'] });
+  assert.deepEqual(keyOf('tokens:5', stored(1, 'a.b')), { key: 'a.b', filters: ['a.b'] });
+  const rows = [
+    ['o.7.new', 'x'],
+    ['o.7.paid', 'y'],
+    ['other.7.skipped', 'y'],
+    ['o.8.new', 'x'],
+    ['o.8.paid', 'z'],
+    ['o.7.sent', 'x'],
+  ];
+  const { get } = fakeStream(
+    rows.map(([subject = '', id = ''], at) => stored(at + 1, subject, { headers: [['Id', id]] })),
+  );
+  for (const [rule, key, seq] of [
+    ['tokens:2', '7', 2],
+    ['header:Id', 'x', 4],
+    ['subject', 'o.7.sent', undefined],
+  ]) {
+    const info = consumer({
+      config: { ordering_key: rule, filter_subject: 'o.>' },
+      subjects_ack_pending: { busiest: [{ held_back: 1, first_seq: 6 }] },
+    });
+    const [found] = await blockedKeys(get, info, []);
+    assert.deepEqual([found?.key, found?.blocker?.seq], [key, seq]);
+  }
+});
+
+test('a page of large messages reads each once', async () => {
+  const stream = fakeStream(Array.from({ length: 60 }, (_, at) => stored(at + 1, 'a', { size: 256 << 10 })));
+  const page = await readBackward(stream.get, { filter: '>', first: 1, last: 60 });
+  // The oldest message, and the first that does not fit, are read too.
+  assert.deepEqual([page.messages.length, stream.requests], [32, 34]);
+});
+
+test('a search ends at its limits, and when it is stopped', async () => {
+  /** @type {(size: number, stopAt?: number) => Promise<number>} */
+  const searched = async (size, stopAt = Infinity) => {
+    const [search, page] = [new Search(), { messages: [stored(1, 'a', { size })], next: 2 }];
+    await search.run(
+      'x',
+      page,
+      async () => page,
+      () => (search.isRunning &&= search.searched < stopAt),
+    );
+    return search.searched;
+  };
+  assert.deepEqual([await searched(1), await searched(1 << 20), await searched(1, 5)], [10_000, 64, 5]);
+});
+
+test('a shell reads each word of a command as it was', () => {
+  const words = ['orders.>', '$KV.a', "it's `a` $(b); c", 'two\nlines\u202e\\', '', '--flag'];
+  const output = execFileSync(
+    'bash',
+    ['-c', `nats() { printf '%s\\0' "$@"; }; ${natsCommand('publish', words, ['--quiet'])}`],
+    { encoding: 'utf8' },
+  );
+  assert.deepEqual(output.split('\0').slice(0, -1), ['publish', '--quiet', '--', ...words]);
+});
+
+test('payloads and configurations keep their values', () => {
+  const json = '{"id":12345678901234567890,"id":[],"text":"a,\\"}"}';
+  assert.equal(
+    indentJson(json)
+      .map(({ text }) => text)
+      .join(''),
+    '{\n  "id": 12345678901234567890,\n  "id": [],\n  "text": "a,\\"}"\n}',
+  );
+  assert.deepEqual(
+    [toBytes(json), toBytes('plain'), Uint8Array.of(0, 255)].map((data) => formatsOf(data)[0]),
+    ['JSON', 'Text', 'Hex'],
+  );
+  assert.equal(
+    toYaml({ a: ['x.>', { b: 'no', c: 1 }], d: {}, max_age: 3e11 }),
+    'a:\n  - "x.>"\n  - b: "no"\n    c: 1\nd: {}\nmax_age: 300000000000 # 5 min\n',
+  );
+});
+
 test('a backup is behind after two intervals and a minute', () => {
   const labels = (/** @type {number} */ seconds) => {
     const jetstream = { config: {}, backup: { age: seconds * 1e9, interval: 600e9 } };

@@ -11,6 +11,7 @@ use crate::duration::{Nanos, nanos};
 use crate::jetstream::account::ApiStats;
 use crate::jetstream::cluster::{ClusterInfo, PeerInfo};
 use crate::jetstream::consumer::ConsumerInfo;
+use crate::jetstream::health::Severity;
 use crate::jetstream::stream::{StreamConfig, StreamSourceInfo, StreamState};
 use crate::optional::is_zero;
 use crate::query::{Query, QueryError};
@@ -75,6 +76,21 @@ pub struct Jsz {
     /// The server's faults, when they were asked for. Myelin only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub faults: Option<ServerFaults>,
+    /// The server's problems, worst first, when its faults were asked for. Myelin only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problems: Option<Vec<ServerProblem>>,
+}
+
+/// A problem of a server.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServerProblem {
+    /// How bad it is.
+    pub severity: Severity,
+    /// Its kind, such as `SlowDisk`.
+    pub kind: String,
+    /// Sentences for a person.
+    pub detail: String,
 }
 
 /// Faults with which a server keeps running.
@@ -91,7 +107,7 @@ pub struct ServerFaults {
     #[serde(skip_serializing_if = "is_zero")]
     pub duplicate_servers: Vec<String>,
     /// Up to 100 streams of this cluster, as `account/stream`, whose local replica knows no leader or that have no
-    /// majority online. `None` from a release that does not report them.
+    /// majority online. `None` on a standalone server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leaderless: Option<Vec<String>>,
     /// Conflicts that an administrator has to resolve, each with its remedy.
@@ -100,6 +116,17 @@ pub struct ServerFaults {
     /// The streams of up to 100 copies that were set aside, as `account/stream`.
     #[serde(skip_serializing_if = "is_zero")]
     pub set_aside: Vec<String>,
+}
+
+impl ServerFaults {
+    /// The skew from which a server stops trusting its own clock.
+    pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(1);
+
+    /// Whether the system clock is `ahead` or `behind`, if its skew is too large.
+    pub fn wrong_clock(&self) -> Option<&'static str> {
+        let skew = Duration::from_millis(self.clock_skew_millis.unsigned_abs());
+        (skew > Self::CLOCK_SKEW_MAX).then_some(if self.clock_skew_millis > 0 { "ahead" } else { "behind" })
+    }
 }
 
 /// Memory for caches and for what waits for clients, in bytes.

@@ -10,9 +10,6 @@ use crate::cluster::observed::Observed;
 use crate::cluster::observed::health::NAMES_MAX;
 use crate::objects::files::CONFIG_PATH;
 
-/// The skew from which a server stops trusting its own clock.
-const SKEW_MILLIS_MAX: u64 = 1000;
-
 /// `JetStreamHealthy`, if a replica is quarantined.
 #[must_use]
 pub fn quarantined(observed: &Observed<'_>) -> Option<Finding> {
@@ -30,11 +27,9 @@ pub fn quarantined(observed: &Observed<'_>) -> Option<Finding> {
 /// `ClocksSynchronized`, once it has been false.
 #[must_use]
 pub fn clocks(observed: &Observed<'_>) -> Option<Finding> {
-    let skewed =
-        reports(observed).filter(|(_, faults)| faults.clock_skew_millis.unsigned_abs() > SKEW_MILLIS_MAX);
     // Without the amount, which would change the status at every reconcile.
-    let named = skewed
-        .map(|(pod, it)| format!("{pod} ({})", if it.clock_skew_millis > 0 { "ahead" } else { "behind" }));
+    let named =
+        reports(observed).filter_map(|(pod, faults)| Some(format!("{pod} ({})", faults.wrong_clock()?)));
     let problem = "the clock is over a second off the cluster's time, which streams use instead";
     let remedy = "Synchronize the clocks of the nodes, for example with NTP";
     condition(

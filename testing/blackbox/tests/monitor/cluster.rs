@@ -115,6 +115,7 @@ async fn health_and_metrics_follow_the_loss_and_return_of_a_quorum() {
         .await;
     await_metrics(&cluster[leader], &[("clock_skew_seconds", 0)]).await;
     assert_eq!(cluster[leader].get_json("/jsz?faults=true").await["faults"]["quarantined"], json!([]));
+    assert!(cluster[leader].get_json("/jsz?faults=true").await["problems"].is_array());
     assert_eq!(cluster[leader].get_json("/jsz").await.get("faults"), None);
     let follower = cluster[first].get("/metrics").await.body;
     assert!(
