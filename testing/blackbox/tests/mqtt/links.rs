@@ -23,7 +23,7 @@ async fn share_sessions(near: &Server, far: &Server) {
 }
 
 /// `edge` has the top-level lines of the leafnode's configuration.
-async fn leaf_uses_the_domain_of(hub: &Target, edge: &str) {
+async fn leaf_uses_the_domain_of(hub: &Target, edge: &str) -> Network {
     let accounts = "accounts { A { jetstream: true, users: [{user: a, password: a}] } }, no_auth_user: a\n";
     let jetstream = "jetstream { store_dir: \"%DIR%/js\", domain: hub }\n";
     let network = Network::start(vec![
@@ -32,6 +32,7 @@ async fn leaf_uses_the_domain_of(hub: &Target, edge: &str) {
     ])
     .await;
     share_sessions(&network["edge"][0], &network["hub"][0]).await;
+    network
 }
 
 #[tokio::test]
@@ -57,7 +58,13 @@ async fn a_mapping_that_starts_with_a_wildcard_does_not_divert_storage() {
 #[tokio::test]
 async fn a_leaf_shares_sessions_with_nats_server_as_its_hub() {
     if let Some(reference) = reference() {
-        leaf_uses_the_domain_of(&reference, &block("js_domain: hub")).await;
+        let network = leaf_uses_the_domain_of(&reference, &block("js_domain: hub")).await;
+        if target().is_myelin() {
+            let edge = &network["edge"][0];
+            let mut client = Connect::clean("escapes").eventually_to(edge).await;
+            assert_eq!(client.subscribe_all(&[("a b", 1), ("a/b", 1)]).await, [0x80, 1]);
+            edge.await_log("needs MQTT streams that Myelin holds").await;
+        }
     }
 }
 
