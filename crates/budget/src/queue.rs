@@ -60,8 +60,8 @@ impl<T, const N: usize> Queue<T, N> {
     }
 
     /// Drops the items for which `keep` returns false.
-    pub fn retain(&mut self, keep: impl Fn(&T) -> bool) {
-        self.items.retain(|(item, _)| keep(item));
+    pub fn retain(&mut self, mut keep: impl FnMut(&mut T) -> bool) {
+        self.items.retain_mut(|(item, _)| keep(item));
         self.shrink_to(self.items.iter().map(|(_, bytes)| bytes).sum());
     }
 

@@ -254,6 +254,22 @@ impl ShardInput {
     }
 }
 
+impl ClientInput {
+    /// Whether it has to see all earlier messages. Pulls, acks and direct gets may overtake those.
+    #[inline]
+    pub(crate) fn is_ordered(&self) -> bool {
+        matches!(
+            self,
+            Self::Publish(_) | Self::Sourced(..) | Self::Request(..) | Self::Reconfigure | Self::Probe(_)
+        )
+    }
+
+    /// Whether a former leader passes it to its successor.
+    pub(crate) fn is_relayed(&self) -> bool {
+        matches!(self, Self::Pull(_) | Self::Ack(_) | Self::DirectGet(_))
+    }
+}
+
 impl Weighted for ClientInput {
     fn size(&self) -> usize {
         match self {

@@ -12,10 +12,7 @@
 //! - Applied entries are cached for followers up to half of the limit. Older ones are read from the WAL.
 //! - The logs of memory streams take up to half of the limit. A follower behind them gets a snapshot.
 
-use std::collections::VecDeque;
-
 use budget::Counter;
-use multiraft::GroupId;
 
 use crate::base::settings::Config;
 
@@ -27,10 +24,8 @@ const CONGESTION_DIVISOR: usize = 3;
 pub(super) struct Admission {
     /// Bytes proposed to replicated groups and not yet committed.
     pub(super) uncommitted_bytes: u64,
-    /// Bytes in the backlogs of all leaders.
+    /// Bytes of the waiting input of all streams.
     pub(super) backlog_bytes: Counter,
-    /// The leaders that have a backlog, in the order of their next chance. May name others too.
-    pub(super) waiting: VecDeque<GroupId>,
     uncommitted_bytes_max: u64,
     /// It follows the limit of the mailbox.
     pub(super) backlog_bytes_max: usize,
@@ -42,7 +37,6 @@ impl Admission {
         Self {
             uncommitted_bytes: 0,
             backlog_bytes,
-            waiting: VecDeque::new(),
             uncommitted_bytes_max,
             backlog_bytes_max: config.buffered_bytes_max,
             backlog_messages_max: config.buffered_messages_max,
@@ -95,7 +89,6 @@ mod tests {
         Admission {
             uncommitted_bytes: 0,
             backlog_bytes: Counter::default(),
-            waiting: VecDeque::new(),
             uncommitted_bytes_max: MAX,
             backlog_bytes_max: MAX as usize,
             backlog_messages_max: 100,

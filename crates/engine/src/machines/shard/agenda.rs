@@ -24,8 +24,10 @@ pub(super) struct Agenda {
     pub(super) unchecked: VecDeque<GroupId>,
     /// Replicas with entries in a segment that the WAL needs back.
     pub(super) reclaims: BTreeSet<GroupId>,
-    /// Streams that are opening, and for which pulls wait.
-    pub(super) early_pulls: BTreeSet<GroupId>,
+    /// Streams with waiting input, in the order of their next chance.
+    pub(super) waiting: VecDeque<GroupId>,
+    /// Those among them whose pulls need a timer.
+    pub(super) waiting_pulls: BTreeSet<GroupId>,
     deadlines: BTreeSet<(Timestamp, GroupId)>,
 }
 
@@ -43,6 +45,7 @@ impl Agenda {
         for groups in [&mut self.unfinished, &mut self.applying, &mut self.usage, &mut self.reclaims] {
             groups.remove(&group);
         }
+        self.waiting.retain(|own| *own != group);
         self.unchecked.retain(|own| *own != group);
     }
 

@@ -5,15 +5,19 @@ use bytes::Bytes;
 use jetstream::Request;
 use multiraft::{GroupId, NodeId};
 
-use super::replica::{EARLY_MAX, EarlyInput, Occasion, Replica, serve_repair};
+use super::replica::{EarlyInput, Occasion, Replica, serve_repair};
 use super::replicas::Replicas;
 use super::sessions::Fetch;
 use super::tasks::Tasks;
+use super::waiting::Reason;
 use super::{catch_up, departures, lifecycle, snapshot_source};
 use crate::directory::AccountEntry;
 use crate::peer::frame::StreamFrame;
 use crate::planning::leadership::BalanceRequest;
 use crate::runtime::input::{ClientInput, ControlInput, Join, Respond, StreamInput};
+
+/// Requests and tasks that may wait while a stream's files are opened.
+const HELD_MAX: usize = 4096;
 
 pub(super) fn handle(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId, input: StreamInput) {
     if let Some(opening) = replicas.opening.get_mut(&group) {
@@ -22,10 +26,10 @@ pub(super) fn handle(replicas: &mut Replicas, tasks: &mut Tasks, group: GroupId,
                 if EarlyInput::takes(&input)
                     && let Some(early) = &mut opening.early =>
             {
-                return early.push(&mut replicas.cx, input);
+                return early.waiting.push(&mut replicas.cx, &early.entry, input, Reason::Start);
             }
             StreamInput::Client(ClientInput::Request(..)) | StreamInput::Control(ControlInput::Task(_))
-                if opening.held.len() < EARLY_MAX =>
+                if opening.held.len() < HELD_MAX =>
             {
                 return opening.held.push(input);
             }
@@ -117,13 +121,13 @@ fn handle_frame(replicas: &mut Replicas, group: GroupId, from: NodeId, frame: St
     }
 }
 
-/// Sends the heartbeats and timeouts of the pulls that wait for a stream to open.
-pub(super) fn tick_early_pulls(replicas: &mut Replicas) {
-    for group in std::mem::take(&mut replicas.cx.agenda.early_pulls) {
+/// Sends the heartbeats and timeouts of waiting pulls.
+pub(super) fn tick_waiting_pulls(replicas: &mut Replicas) {
+    for group in std::mem::take(&mut replicas.cx.agenda.waiting_pulls) {
         if let Some(early) = replicas.opening.get_mut(&group).and_then(|opening| opening.early.as_mut()) {
-            early.tick(&mut replicas.cx);
+            early.waiting.tick(&mut replicas.cx, &early.entry);
         } else {
-            replicas.with(group, |replica, cx| replica.clients.early_input().map(|early| early.tick(cx)));
+            replicas.with(group, |replica, cx| replica.clients.waiting.tick(cx, &replica.local.entry));
         }
     }
 }
@@ -134,7 +138,7 @@ pub(super) fn settle_account(replicas: &mut Replicas, account: Option<&AccountEn
     if let Some(account) = account {
         let is_busy = |replica: &Replica| {
             replica.local.account.name == account.name
-                && (replica.local.stream.is_unsettled() || replica.clients.has_backlog())
+                && (replica.local.stream.is_unsettled() || replica.clients.waiting.has_backlog())
         };
         replicas.for_each(is_busy, |replica, cx| {
             let request = Box::new(Request::StreamInfo(StreamInfoDetails::default()));
@@ -144,22 +148,22 @@ pub(super) fn settle_account(replicas: &mut Replicas, account: Option<&AccountEn
     join.finish(&mut *replicas.cx.outgoing);
 }
 
-/// Lets the leaders with a backlog take waiting input, up to one turn's bytes in all. They take turns to be first.
-pub(super) fn resume_backlogs(replicas: &mut Replicas) {
+/// Lets the replicas take waiting input, up to one turn's bytes in all. They take turns to be first.
+pub(super) fn resume_waiting(replicas: &mut Replicas) {
     let mut bytes_left = replicas.cx.mailbox.turn_bytes();
     let mut served = Vec::new();
-    for group in std::mem::take(&mut replicas.cx.admission.waiting) {
+    for group in std::mem::take(&mut replicas.cx.agenda.waiting) {
         let before = bytes_left;
         replicas.with(group, |replica, cx| replica.resume(cx, &mut bytes_left));
-        if !replicas.get(group).is_some_and(|replica| replica.clients.has_backlog()) {
+        if replicas.get(group).is_none_or(|replica| replica.clients.waiting.is_empty()) {
             continue;
         }
-        if bytes_left < before { served.push(group) } else { replicas.cx.admission.waiting.push_back(group) }
+        if bytes_left < before { served.push(group) } else { replicas.cx.agenda.waiting.push_back(group) }
     }
-    replicas.cx.admission.waiting.extend(served);
+    replicas.cx.agenda.waiting.extend(served);
 }
 
-pub(super) fn can_resume_backlog(replicas: &Replicas) -> bool {
-    let mut waiting = replicas.cx.admission.waiting.iter().filter_map(|group| replicas.get(*group));
-    waiting.any(|replica| replica.clients.can_resume(&replica.local, &replica.log, &replicas.cx))
+pub(super) fn can_resume(replicas: &Replicas) -> bool {
+    let mut waiting = replicas.cx.agenda.waiting.iter().filter_map(|group| replicas.get(*group));
+    waiting.any(|replica| replica.can_resume(&replicas.cx))
 }

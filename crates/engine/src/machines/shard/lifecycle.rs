@@ -74,7 +74,7 @@ fn finish_opening(
     }
     match loaded.and_then(|loaded| catch_unwind(AssertUnwindSafe(|| Replica::open(cx, &assign, *loaded)))) {
         Ok(Ok((mut replica, findings))) => {
-            early.take().into_iter().for_each(|early| replica.clients.adopt(early));
+            early.take().into_iter().for_each(|early| replica.clients.adopt(cx, early));
             replicas.insert(replica);
             replicas.with(group, |replica, cx| replica.start(cx, &assign.log, findings));
         }

@@ -21,6 +21,7 @@ mod long_work;
 mod maintenance;
 mod moves;
 mod open_blocks;
+mod pull_timer;
 mod raft;
 mod refusal;
 mod reopens;
@@ -34,6 +35,7 @@ mod snapshot_source;
 mod space;
 mod spreading;
 mod tasks;
+mod waiting;
 mod wal_queue;
 
 use std::collections::VecDeque;
@@ -305,7 +307,7 @@ impl Shard {
             self.next_tick = now.monotonic + TICK;
             replicas.cx.raft.tick();
             raft::update_blocked(replicas);
-            input::tick_early_pulls(replicas);
+            input::tick_waiting_pulls(replicas);
             catch_up::tick(replicas);
             snapshot_source::tick(replicas);
             reports::send_usage(replicas);
@@ -404,7 +406,7 @@ impl Shard {
         let needs_tick = !cx.raft.is_idle()
             || !cx.exports.is_empty()
             || !agenda.usage.is_empty()
-            || !agenda.early_pulls.is_empty();
+            || !agenda.waiting_pulls.is_empty();
         let others = [
             cx.wal.due(),
             cx.reopens.due(),
@@ -435,7 +437,7 @@ impl Machine for Shard {
         self.inputs = inputs;
         self.long_work.advance(&mut self.replicas);
         if self.replicas.cx.phase == Phase::Running {
-            input::resume_backlogs(&mut self.replicas);
+            input::resume_waiting(&mut self.replicas);
             self.run_timers();
             space::reclaim_next(&mut self.replicas);
             self.open_blocks.limit(&mut self.replicas);
@@ -465,7 +467,7 @@ impl Machine for Shard {
                 if !cx.agenda.unfinished.is_empty()
                     || !cx.agenda.reclaims.is_empty()
                     || open_blocks::has_excess(cx)
-                    || input::can_resume_backlog(&self.replicas) =>
+                    || input::can_resume(&self.replicas) =>
             {
                 Wait::Ready
             }

@@ -1,4 +1,6 @@
-//! The first half of a turn: passes messages and requests to the stream.
+//! The first half of a turn: the path of client input from the mailbox to the stream.
+//!
+//! [`Replica::route`] decides about each input, both when it arrives and when it is the oldest that waits.
 
 use api::error::jetstream::ErrorCode;
 use bytes::Bytes;
@@ -7,6 +9,7 @@ use jetstream::effect::{Effect, Effects};
 use jetstream::source::Sourced;
 use jetstream::stream::{Incoming, Publish};
 use jetstream::{Request, Token};
+use multiraft::NodeId;
 
 use super::Replica;
 use super::clients::{EarlyInput, needs_confirmation};
@@ -15,60 +18,139 @@ use crate::base::mailbox::{TURN_MESSAGES, Weighted};
 use crate::base::message::{Ack, Inbound, Outbound};
 use crate::machines::shard::context::Context;
 use crate::machines::shard::direct_get;
+use crate::machines::shard::waiting::Reason;
 use crate::runtime::handlers::resolve_ack;
 use crate::runtime::input::{ClientInput, Respond};
+
+/// What becomes of an input.
+#[derive(Debug, Clone, Copy)]
+enum Route {
+    Step,
+    Wait(Reason),
+    /// To the successor of this former leader.
+    Forward(NodeId),
+    Refuse(ErrorCode),
+}
 
 impl Replica {
     pub(in crate::machines::shard) fn handle(&mut self, cx: &mut Context, input: ClientInput) {
         self.local.count_work(0);
-        if self.clients.admits(&self.local, &self.log, cx, &input) {
-            self.dispatch(cx, input)
-        } else {
-            self.clients.hold_back(&self.local, cx, input)
-        }
+        self.follow(cx, self.route(cx, &input, true), input);
     }
 
-    /// Handles waiting input as far as the stream's share and `bytes_left` allow.
+    /// Handles waiting input until the oldest has to wait on, or `bytes_left` is used up.
     pub(in crate::machines::shard) fn resume(&mut self, cx: &mut Context, bytes_left: &mut usize) {
         for _ in 0..TURN_MESSAGES {
-            if *bytes_left == 0 {
-                break;
-            }
-            let Some(input) = self.clients.resume(&self.local, &self.log, cx) else { break };
+            let Some(route) = self.route_oldest(cx).filter(|_| *bytes_left > 0) else { break };
+            let Some(input) = self.clients.waiting.pop(cx) else { break };
             *bytes_left = bytes_left.saturating_sub(input.size());
-            self.dispatch(cx, input);
+            self.follow(cx, route, input);
         }
-        self.clients.publish_congestion(&self.local, cx);
+        self.clients.waiting.publish_congestion(cx, &self.local.entry);
     }
 
-    pub(super) fn dispatch(&mut self, cx: &mut Context, input: ClientInput) {
-        let is_leading = self.local.stream.is_leading();
+    pub(in crate::machines::shard) fn can_resume(&self, cx: &Context) -> bool {
+        self.route_oldest(cx).is_some()
+    }
+
+    /// The route of the oldest waiting input, if its wait is over.
+    fn route_oldest(&self, cx: &Context) -> Option<Route> {
+        let route = self.route(cx, self.clients.waiting.inputs().next()?, false);
+        Some(route).filter(|route| !matches!(route, Route::Wait(_)))
+    }
+
+    /// New input may have to wait behind older input.
+    #[inline]
+    fn route(&self, cx: &Context, input: &ClientInput, is_new: bool) -> Route {
+        if !self.local.stream.is_leading() {
+            return self.route_without_leading(input, is_new);
+        }
+        let (local, waiting) = (&self.local, &self.clients.waiting);
+        let is_message = matches!(input, ClientInput::Publish(_) | ClientInput::Sourced(..));
         match input {
-            _ if EarlyInput::takes(&input)
-                && let Some(early) = self.clients.early_input() =>
+            // A failed stream refuses its input itself.
+            _ if local.failure().is_some() => Route::Step,
+            _ if is_message && is_new && cx.blocked.contains(&local.group) => {
+                Route::Refuse(ErrorCode::STREAM_TOO_MANY_REQUESTS)
+            }
+            _ if is_new && waiting.has_backlog() && input.is_ordered() => Route::Wait(Reason::Room),
+            _ if is_message && !self.has_room_for_message(cx) => Route::Wait(Reason::Room),
+            // Each would begin another quorum check, and a leader that is otherwise idle would never hand over.
+            ClientInput::DirectGet(_)
+                if matches!(local.stage(), Stage::Draining { .. })
+                    && needs_confirmation(local)
+                    && !waiting.has_backlog()
+                    && (!is_new || waiting.has_room(cx)) =>
             {
-                early.push(cx, input)
+                Route::Wait(Reason::Successor)
             }
-            ClientInput::EarlyAck(mut message) => match resolve_ack(&self.local.entry, &mut message) {
-                Some(ack) => self.dispatch(cx, ClientInput::Ack(ack)),
-                None => message.reply.abandon("no consumer takes this ack"),
-            },
-            ClientInput::Pull(_) | ClientInput::Ack(_) if !is_leading => {
-                self.clients.courier(&self.local).relay(cx, input)
+            _ => Route::Step,
+        }
+    }
+
+    fn route_without_leading(&self, input: &ClientInput, is_new: bool) -> Route {
+        let (local, clients) = (&self.local, &self.clients);
+        let is_about_to_serve =
+            matches!(local.stage(), Stage::Starting | Stage::Leading) && local.failure().is_none();
+        match input {
+            _ if clients.has_early_input() && EarlyInput::takes(input) => Route::Wait(Reason::Start),
+            _ if clients.handover().is_exporting() && input.is_relayed() => {
+                let successor =
+                    clients.handover().successor().filter(|_| !is_new || clients.waiting.is_empty());
+                successor.map_or(Route::Wait(Reason::Successor), Route::Forward)
             }
-            ClientInput::DirectGet(_) if self.clients.handover().is_exporting() => {
-                self.clients.courier(&self.local).relay(cx, input)
+            ClientInput::Request(..) | ClientInput::DirectGet(_) if is_about_to_serve => {
+                Route::Wait(Reason::Start)
             }
             ClientInput::Publish(_)
             | ClientInput::Refuse(_)
             | ClientInput::Sourced(..)
+            | ClientInput::Pull(_)
+            | ClientInput::Ack(_)
             | ClientInput::FlowControl(_)
             | ClientInput::Interest(_)
-            | ClientInput::Probe(_)
-                if !is_leading =>
-            {
-                self.local.refuse(cx, input, ErrorCode::CLUSTER_NOT_LEADER)
+            | ClientInput::Probe(_) => Route::Refuse(ErrorCode::CLUSTER_NOT_LEADER),
+            ClientInput::Request(..)
+            | ClientInput::DirectGet(_)
+            | ClientInput::EarlyAck(_)
+            | ClientInput::Glance(..)
+            | ClientInput::StepDown(..)
+            | ClientInput::Reconfigure => Route::Step,
+        }
+    }
+
+    #[inline]
+    fn has_room_for_message(&self, cx: &Context) -> bool {
+        let (local, pending) = (&self.local, self.local.effects.proposal.len() as u64);
+        let has_share =
+            !local.is_replicated() || cx.admission.may_propose(self.log.uncommitted_bytes(), pending);
+        let is_held = local.is_durable() && cx.waits_for_disk(local.group, pending)
+            || cx.shared.cluster.holds_messages();
+        has_share && !is_held && local.stream.takes_messages()
+    }
+
+    #[inline]
+    fn follow(&mut self, cx: &mut Context, route: Route, input: ClientInput) {
+        match route {
+            Route::Step => self.step(cx, input),
+            Route::Wait(reason) => {
+                self.clients.waiting.push(cx, &self.local.entry, input, reason);
+                if reason == Reason::Start {
+                    // A leader that may not serve refuses it at the end of the turn.
+                    self.local.touch(cx);
+                }
             }
+            Route::Forward(to) => self.clients.courier(&self.local).forward(cx, to, input),
+            Route::Refuse(code) => self.local.refuse(cx, input, code),
+        }
+    }
+
+    fn step(&mut self, cx: &mut Context, input: ClientInput) {
+        match input {
+            ClientInput::EarlyAck(mut message) => match resolve_ack(&self.local.entry, &mut message) {
+                Some(ack) => self.handle(cx, ClientInput::Ack(ack)),
+                None => message.reply.abandon("no consumer takes this ack"),
+            },
             ClientInput::Publish(Inbound { subject, mut reply, headers, payload }) => {
                 let publish = Publish { subject, reply: reply.take(), headers, payload };
                 self.local
@@ -160,7 +242,7 @@ impl Replica {
         let kept = if is_follower {
             self.replica_reads.keep_direct_get(&self.local, cx, message)
         } else {
-            self.clients.hold_early_get(&mut self.local, cx, message)
+            Some(message)
         };
         let Some(mut message) = kept else { return };
         if !self.local.is_readable() || !is_follower && !self.local.stream.is_leading() {

@@ -9,7 +9,7 @@
 //! | `leadership` | What is known of the leader, and the input of `planning::leadership::plan` |
 //! | `integrity` | Digest checks and repairs |
 //! | `recovery` | The rest of the log of a copy that has left its group, and the fate of its files |
-//! | `clients` | Subscriptions, requests, the backlog, read barriers, and pulls that follow a leader change |
+//! | `clients` | Subscriptions, requests, waiting input, read barriers, and pulls that follow a leader change |
 
 mod checkpoint;
 mod client_input;
@@ -41,8 +41,8 @@ use store::Timestamp;
 
 use crate::machines::shard::context::Context;
 use crate::runtime::input::Assign;
+pub(super) use clients::EarlyInput;
 use clients::{Clients, Subscriber};
-pub(super) use clients::{EARLY_MAX, EarlyInput};
 use durable_reports::DurableReports;
 use integrity::Integrity;
 pub(super) use integrity::serve_repair;

@@ -25,7 +25,7 @@ impl Replica {
     ) -> Assign {
         // This refunds the stream's memory. Its effects are discarded, and it may well panic again.
         let _ = catch_unwind(AssertUnwindSafe(|| self.local.call(cx, Stream::close)));
-        self.clients.refuse_backlog(&self.local, cx, error);
+        self.clients.refuse_waiting(&self.local, cx, error);
         self.leadership.stop_raft(&self.local, cx);
         self.enter_stage(cx, Stage::Abstaining);
         self.local.set_deadline(cx, None);
@@ -35,7 +35,6 @@ impl Replica {
             !groups.is_empty()
         });
         self.clients.refuse_taken(cx, error);
-        self.clients.refuse_early(&self.local, cx, error);
         self.local.entry.clear_consumers();
         self.local.entry.answers_for_origin.store(false, SeqCst);
         self.local.entry.is_running.store(false, SeqCst);

@@ -39,7 +39,7 @@ impl Replica {
     pub(super) fn set_stage(&mut self, cx: &mut Context, stage: Stage) {
         if !matches!(stage, Stage::Leading | Stage::Draining { .. } | Stage::Starting) {
             self.stop_serving(cx, &ErrorCode::CLUSTER_NOT_AVAIL.into());
-            self.clients.refuse_early(&self.local, cx, &ErrorCode::CLUSTER_NOT_LEADER.into());
+            self.clients.refuse_waiting(&self.local, cx, &ErrorCode::CLUSTER_NOT_LEADER.into());
             self.local.recovered(cx);
         }
         if !stage.applies() {
@@ -61,6 +61,7 @@ impl Replica {
         self.integrity.stage_changed(stage);
         if stage == Stage::Abstaining {
             self.clients.courier(&self.local).abandon(cx);
+            self.clients.refuse_waiting(&self.local, cx, &ErrorCode::CLUSTER_NOT_LEADER.into());
         }
         self.clients.update_transferring(&self.local, cx);
     }
@@ -75,7 +76,7 @@ impl Replica {
             let code =
                 if is_enabled { ErrorCode::CLUSTER_NOT_LEADER } else { ErrorCode::NOT_ENABLED_FOR_ACCOUNT };
             self.stop_serving(cx, &code.into());
-            self.clients.refuse_early(&self.local, cx, &code.into());
+            self.clients.refuse_waiting(&self.local, cx, &code.into());
             self.subscriber(cx).update(cx);
             self.leadership.publish_leader(&self.local, cx);
             return self.local.recovered(cx);
@@ -85,7 +86,6 @@ impl Replica {
         if self.local.stream.is_leading() || is_behind || self.local.stream.is_applying() {
             return;
         }
-        let early = self.clients.take_early();
         self.local.drive(cx, Stream::lead);
         if let Some(record) = self.local.asset.durables.clone() {
             self.local.call(cx, |stream, outside, effects| {
@@ -102,19 +102,16 @@ impl Replica {
         self.run_effects(cx);
         self.leadership.publish_leader(&self.local, cx);
         self.local.recovered(cx);
-        for input in early {
-            self.handle(cx, input);
-        }
-        self.clients.release_early_input(&self.local, cx);
+        self.clients.end_early_input(cx);
     }
 
     /// Ends the stream's leadership. Commands in flight may still commit, so their publishers get no answer.
     fn stop_serving(&mut self, cx: &mut Context, error: &ApiError) {
-        self.clients.refuse_backlog(&self.local, cx, &ErrorCode::CLUSTER_NOT_LEADER.into());
         self.clients.refuse_unconfirmed_gets(&mut self.local, cx);
         if !self.local.stream.is_leading() {
             return;
         }
+        self.clients.refuse_waiting(&self.local, cx, &ErrorCode::CLUSTER_NOT_LEADER.into());
         self.clients.refuse_taken(cx, error);
         self.clients.drop_unconfirmed(&mut self.local);
         self.local.call(cx, Stream::follow);

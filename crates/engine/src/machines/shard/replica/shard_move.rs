@@ -11,7 +11,6 @@ impl Replica {
         self.local.set_deadline(cx, None);
         cx.agenda.forget(self.local.group);
         self.log.leave_shard(cx);
-        self.clients.leave_shard(&self.local, cx);
     }
 
     /// The end of this turn restores its timers and its unfinished work.
@@ -19,7 +18,7 @@ impl Replica {
         self.local.work = 0;
         cx.jobs += usize::from(self.checkpoints.is_running());
         self.log.join_shard(cx);
-        self.clients.join_shard(&self.local, cx);
+        self.clients.waiting.join_shard(cx, &self.local.entry);
         self.integrity.join_shard(&self.local, cx);
         if self.local.stage().is_leader() {
             cx.agenda.usage.extend(cx.shared.config.clustered.then_some(self.local.group));

@@ -61,7 +61,6 @@ impl Replica {
                 let clients = self.local.call(cx, Stream::export_handover);
                 self.clients.courier(&self.local).export(cx, clients);
                 self.pull_inboxes.hand_over(cx, &self.local.asset);
-                self.clients.take_early().into_iter().for_each(|get| self.dispatch(cx, get));
             }
             self.propose(cx);
             // Proposing may have failed the replica.
@@ -80,7 +79,7 @@ impl Replica {
         data: Bytes,
     ) {
         if let Some(input) = self.clients.courier(&self.local).receive(cx, from, frame, data) {
-            self.dispatch(cx, input);
+            self.handle(cx, input);
         }
         self.advance_clients(cx);
     }
@@ -102,9 +101,11 @@ impl Replica {
         }
         let (was_exporting, is_leading) =
             (self.clients.handover().is_exporting(), self.local.stream.is_leading());
-        if let Some((clients, waiting)) = self.clients.courier(&self.local).advance_export(cx, is_leading) {
+        if let Some(clients) = self.clients.courier(&self.local).advance_export(cx, is_leading) {
             self.import_clients(cx, &clients);
-            waiting.into_iter().for_each(|input| self.dispatch(cx, input));
+        } else if !is_leading {
+            // A server that stops waits for the handover, and has no later turn for this input.
+            self.resume(cx, &mut cx.mailbox.turn_bytes());
         }
         if was_exporting && !self.clients.handover().is_exporting() {
             self.subscriber(cx).update(cx);

@@ -21,7 +21,7 @@ use jetstream::consumer::cancel_handover;
 use jetstream::effect::{Effect, Effects};
 use multiraft::{GroupId, NodeId};
 
-use super::relay::{self, Relay};
+use super::relay;
 use crate::base::host::Lane;
 use crate::base::message::Outbound;
 use crate::machines::shard::context::{Context, Phase};
@@ -45,7 +45,6 @@ pub(in crate::machines::shard) struct Handover {
 struct Export {
     clients: Bytes,
     offer: Offer,
-    relay: Relay,
     deadline: Duration,
 }
 
@@ -77,6 +76,11 @@ impl Handover {
         self.export.is_some()
     }
 
+    /// The server of the leader that has confirmed the import.
+    pub(crate) fn successor(&self) -> Option<NodeId> {
+        if let Offer::Accepted { by } = self.export.as_ref()?.offer { Some(by) } else { None }
+    }
+
     fn take_export(&mut self, cx: &Context) -> Option<Box<Export>> {
         self.export.take().inspect(|_| _ = cx.shared.counters.handovers.fetch_sub(1, Relaxed))
     }
@@ -94,26 +98,13 @@ impl Courier<'_> {
     pub(crate) fn export(&mut self, cx: &mut Context, clients: Bytes) {
         self.cancel_export(cx);
         let offer = Offer::Due { after_term: cx.raft.status(self.group).map_or(0, |status| status.term) };
-        self.handover.export = Some(Box::new(Export {
-            clients,
-            offer,
-            relay: Relay::default(),
-            deadline: cx.now.monotonic + WAIT_MAX,
-        }));
+        self.handover.export =
+            Some(Box::new(Export { clients, offer, deadline: cx.now.monotonic + WAIT_MAX }));
         cx.shared.counters.handovers.fetch_add(1, Relaxed);
     }
 
-    /// Passes a pull, an ack or a direct get to the next leader, or keeps it until there is one. Outside a handover it is refused.
-    pub(crate) fn relay(&mut self, cx: &mut Context, input: ClientInput) {
-        let Some(export) = &mut self.handover.export else { return self.refuse(cx, input) };
-        if let Offer::Accepted { by } = export.offer {
-            self.forward(cx, by, input);
-        } else if let Some(input) = export.relay.hold(input) {
-            self.refuse(cx, input);
-        }
-    }
-
-    fn forward(&self, cx: &mut Context, to: NodeId, mut input: ClientInput) {
+    /// Passes a pull, an ack or a direct get to the next leader.
+    pub(crate) fn forward(&self, cx: &mut Context, to: NodeId, mut input: ClientInput) {
         // This lane never repeats a frame.
         let lane = Lane::Account(&self.local.account.name);
         if let Some((frame, data, reply)) = relay::encode(&mut input)
@@ -121,10 +112,6 @@ impl Courier<'_> {
         {
             return reply.mark_forwarded();
         }
-        self.refuse(cx, input);
-    }
-
-    fn refuse(&self, cx: &mut Context, input: ClientInput) {
         self.local.refuse(cx, input, ErrorCode::CLUSTER_NOT_LEADER);
     }
 
@@ -165,7 +152,6 @@ impl Courier<'_> {
                     export.clients.clear();
                     export.offer = Offer::Accepted { by: from };
                     export.deadline = cx.now.monotonic + cx.shared.transport.stretch(OVERLAP);
-                    export.relay.take().into_iter().for_each(|input| self.forward(cx, from, input));
                 }
                 None => {}
             },
@@ -186,20 +172,14 @@ impl Courier<'_> {
         self.answer_offer(cx, import.from, import.term, is_imported);
     }
 
-    /// Offers the exported clients to a new leader, or gives them up. If this replica leads again, it returns them
-    /// with the input that has waited.
-    pub(crate) fn advance_export(
-        &mut self,
-        cx: &mut Context,
-        is_leading: bool,
-    ) -> Option<(Bytes, Vec<ClientInput>)> {
+    /// Offers the exported clients to a new leader, or gives them up. If this replica leads again, it returns them.
+    pub(crate) fn advance_export(&mut self, cx: &mut Context, is_leading: bool) -> Option<Bytes> {
         let export = self.handover.export.as_ref()?;
         if cx.now.monotonic >= export.deadline || cx.phase != Phase::Running {
             self.cancel_export(cx);
         } else if let Offer::Due { after_term } = export.offer {
             if is_leading {
-                let mut export = self.handover.take_export(cx)?;
-                return Some((export.clients, export.relay.take()));
+                return self.handover.take_export(cx).map(|export| export.clients);
             }
             self.offer(cx, after_term);
         }
@@ -230,15 +210,7 @@ impl Courier<'_> {
 
     /// Ends the export, and the pull requests that are still in it.
     fn cancel_export(&mut self, cx: &mut Context) {
-        let Some(mut export) = self.handover.take_export(cx) else { return };
-        for input in export.relay.take() {
-            if matches!(input, ClientInput::DirectGet(_)) {
-                // This replica may know a leader by now, or may answer as a follower.
-                cx.shared.mailboxes.post(self.group, input);
-            } else {
-                self.refuse(cx, input);
-            }
-        }
+        let Some(export) = self.handover.take_export(cx) else { return };
         let mut effects = Effects::default();
         if let Err(error) = cancel_handover(&mut effects, &export.clients) {
             tracing::warn!("JetStream cannot end the pull requests of group {}: {error}", self.group);

@@ -1,9 +1,7 @@
 //! A replica's clients: its subscriptions, and the input and output that wait for it.
 
-mod backpressure;
 mod current_gets;
 mod early_input;
-mod early_pulls;
 mod handover;
 mod interest;
 mod output;
@@ -15,15 +13,14 @@ use std::time::Duration;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use budget::Queue;
 use jetstream::{Request, Token};
 
 use super::local::Local;
 use super::replica_reads::takes_gets_as_follower;
 use super::stage::Stage;
-use crate::base::message::Inbound;
 use crate::machines::shard::context::Context;
-use crate::runtime::input::{ClientInput, Respond};
+use crate::machines::shard::waiting::Waiting;
+use crate::runtime::input::Respond;
 use current_gets::CurrentGets;
 pub(super) use current_gets::needs_confirmation;
 pub(in crate::machines::shard) use early_input::EarlyInput;
@@ -31,7 +28,6 @@ use handover::{Courier, Handover};
 use interest::Interest;
 pub(super) use interest::Subscriber;
 use read_barriers::ReadBarriers;
-pub(in crate::machines::shard) use requests::EARLY_MAX;
 use requests::Requests;
 
 /// After withdrawing its interest, a leader serves for this time and a round trip, because messages may be on their way
@@ -46,8 +42,7 @@ pub(in crate::machines::shard) struct Clients {
     requests: Requests,
     /// Present until a recovering stream serves, or turns out not to.
     early_input: Option<Box<EarlyInput>>,
-    /// The messages that a leader cannot propose yet, and the requests that came after them.
-    backlog: Queue<ClientInput, 1>,
+    pub(crate) waiting: Waiting,
     /// Empty unless the stream leads.
     barriers: ReadBarriers,
     gets: CurrentGets,
@@ -55,7 +50,7 @@ pub(in crate::machines::shard) struct Clients {
 }
 
 impl Clients {
-    /// Passes a request to a serving stream, keeps it for a starting one, or refuses it.
+    /// Passes a request to a serving stream, or refuses it.
     pub(super) fn request(
         &mut self,
         local: &mut Local,
@@ -69,73 +64,45 @@ impl Clients {
                 stream.handle_request(outside, effects, token, *request)
             });
         }
-        let error = match local.stage() {
-            Stage::Starting if self.requests.has_room_for_early(cx) => {
-                return self.requests.push_early(ClientInput::Request(request, respond), cx);
-            }
-            _ if !local.account.is_enabled() => ErrorCode::NOT_ENABLED_FOR_ACCOUNT,
-            _ => ErrorCode::CLUSTER_NOT_LEADER,
+        let error = if local.account.is_enabled() {
+            ErrorCode::CLUSTER_NOT_LEADER
+        } else {
+            ErrorCode::NOT_ENABLED_FOR_ACCOUNT
         };
         respond(&mut *cx.outgoing, Err(error.into()));
     }
 
-    /// Returns the get unless it waits for the stream to start serving, or for the successor of a leader that drains.
-    pub(super) fn hold_early_get(
-        &mut self,
-        local: &mut Local,
-        cx: &mut Context,
-        get: Inbound,
-    ) -> Option<Inbound> {
-        let waits = match local.stage() {
-            Stage::Starting | Stage::Leading => !local.stream.is_leading(),
-            // Each would begin another quorum check, and the leader would never be idle.
-            Stage::Draining { .. } => needs_confirmation(local),
-            _ => false,
-        };
-        if !waits || local.failure().is_some() || !self.requests.has_room_for_early(cx) {
-            return Some(get);
-        }
-        self.requests.push_early(ClientInput::DirectGet(get), cx);
-        // A leader that may not serve refuses it at the end of the turn.
-        local.touch(cx);
-        None
-    }
-
-    pub(super) fn take_early(&mut self) -> Vec<ClientInput> {
-        self.requests.take_early()
-    }
-
     /// Takes over the subscriptions and input from the time in which the stream's files were opened.
-    pub(crate) fn adopt(&mut self, mut early: Box<EarlyInput>) {
+    pub(crate) fn adopt(&mut self, cx: &mut Context, mut early: Box<EarlyInput>) {
         self.interest.publishes = std::mem::take(&mut early.subscriptions);
+        self.waiting = std::mem::take(&mut early.waiting);
+        self.waiting.join_shard(cx, &early.entry);
         self.early_input = Some(early);
     }
 
-    #[inline]
-    pub(crate) fn early_input(&mut self) -> Option<&mut EarlyInput> {
-        self.early_input.as_deref_mut()
+    pub(super) fn has_early_input(&self) -> bool {
+        self.early_input.is_some()
     }
 
-    /// Makes the early input the backlog of a stream that has just begun to serve.
-    pub(super) fn release_early_input(&mut self, local: &Local, cx: &mut Context) {
-        if let Some(queue) =
-            self.early_input.take().map(|early| early.finish(cx)).filter(|own| !own.is_empty())
-        {
-            debug_assert!(self.backlog.is_empty(), "no message has passed the early ones");
-            self.backlog = queue;
-            cx.admission.waiting.push_back(local.group);
+    /// Ends the early subscriptions of a stream that has just begun to serve.
+    pub(super) fn end_early_input(&mut self, cx: &mut Context) {
+        if let Some(mut early) = self.early_input.take() {
+            early.unsubscribe(cx);
+            self.waiting.tick(cx, &early.entry);
+            self.waiting.put_pulls_last(cx);
         }
     }
 
-    /// Refuses the input that waited for a stream that will not serve.
-    pub(crate) fn refuse_early(&mut self, local: &Local, cx: &mut Context, error: &ApiError) {
-        if let Some(early) = self.early_input.take() {
+    /// Refuses the input that has waited for this replica to serve it. The input for a successor stays.
+    pub(crate) fn refuse_waiting(&mut self, local: &Local, cx: &mut Context, error: &ApiError) {
+        if let Some(mut early) = self.early_input.take() {
             self.interest.publishes.clear(&mut *cx.outgoing, &local.account.name);
+            self.waiting.refuse(cx, &local.entry, error, EarlyInput::takes);
+            early.waiting = std::mem::take(&mut self.waiting);
             early.discard(cx);
         }
-        for input in self.requests.take_early() {
-            local.refuse(cx, input, error.clone());
-        }
+        let is_exporting = self.handover.is_exporting();
+        self.waiting.refuse(cx, &local.entry, error, |input| is_exporting && input.is_relayed());
     }
 
     pub(super) fn register(&mut self, respond: Respond) -> Token {
@@ -199,19 +166,10 @@ impl Clients {
         let is_busy = local.stream.has_in_flight()
             || !self.barriers.is_empty()
             || self.gets.is_waiting()
-            || self.has_backlog()
+            || self.waiting.has_backlog()
             || local.is_touched();
         let time = cx.now.monotonic.saturating_sub(since);
         time >= DRAIN_MAX
             || !is_busy && time >= DRAIN_MIN && time >= DRAIN_MIN + cx.shared.transport.longest_round_trip()
-    }
-
-    pub(super) fn leave_shard(&self, local: &Local, cx: &mut Context) {
-        cx.admission.waiting.retain(|group| *group != local.group);
-    }
-
-    pub(super) fn join_shard(&mut self, local: &Local, cx: &mut Context) {
-        cx.admission.waiting.extend(self.has_backlog().then_some(local.group));
-        self.backlog.transfer([&cx.admission.backlog_bytes]);
     }
 }

@@ -1,40 +1,13 @@
-//! The pulls, acks and direct gets that reach a former leader before clients can reach its successor.
+//! The frames for the pulls, acks and direct gets that reach a former leader before clients can reach its successor.
 
 use bytes::Bytes;
 use jetstream::consumer::AckTokens;
 
-use crate::base::mailbox::Weighted;
 use crate::base::message::{Ack, Inbound};
 use crate::base::reply::Reply;
 use crate::machines::shard::direct_get;
 use crate::peer::frame::{HandoverFrame, RelayFrame, StreamFrame};
 use crate::runtime::input::ClientInput;
-
-/// Most memory for the input that waits for one new leader.
-const BYTES_MAX: usize = 4 << 20;
-
-/// Input that waits for the next leader.
-#[derive(Default)]
-pub(super) struct Relay {
-    inputs: Vec<ClientInput>,
-    bytes: usize,
-}
-
-impl Relay {
-    /// Returns the input if there is no room for it.
-    pub(super) fn hold(&mut self, input: ClientInput) -> Option<ClientInput> {
-        if self.bytes >= BYTES_MAX {
-            return Some(input);
-        }
-        self.bytes += size_of::<ClientInput>() + input.size();
-        self.inputs.push(input);
-        None
-    }
-
-    pub(super) fn take(&mut self) -> Vec<ClientInput> {
-        std::mem::take(self).inputs
-    }
-}
 
 /// The frame and data that carry such input, and its reply subject. `None` for input that is not relayed.
 pub(super) fn encode(input: &mut ClientInput) -> Option<(StreamFrame, Vec<u8>, &mut Reply)> {

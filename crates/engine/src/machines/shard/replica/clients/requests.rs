@@ -3,23 +3,15 @@
 use std::collections::BTreeMap;
 
 use api::ApiError;
-use budget::Queue;
 use jetstream::Token;
 
 use crate::base::host::Outgoing;
-use crate::base::mailbox::Weighted;
-use crate::machines::shard::context::Context;
-use crate::runtime::input::{ClientInput, Respond};
-
-/// Requests that may wait for a stream while its files are opened, and again while it starts.
-pub(in crate::machines::shard) const EARLY_MAX: usize = 4096;
+use crate::runtime::input::Respond;
 
 #[derive(Default)]
 pub(super) struct Requests {
     /// Requests that the stream has taken, by token.
     responders: BTreeMap<Token, Respond>,
-    /// Requests and direct gets that wait for a leader to serve.
-    early: Queue<ClientInput, 1>,
     last_token: u64,
 }
 
@@ -58,19 +50,5 @@ impl Requests {
         for respond in std::mem::take(&mut self.responders).into_values() {
             respond(outgoing, Err(error.clone()));
         }
-    }
-
-    pub(super) fn has_room_for_early(&self, cx: &Context) -> bool {
-        self.early.len() < EARLY_MAX && cx.admission.may_queue(0, self.early.bytes())
-    }
-
-    pub(super) fn push_early(&mut self, input: ClientInput, cx: &Context) {
-        let bytes = size_of::<ClientInput>() + input.size();
-        self.early.push_back(input, bytes, [&cx.admission.backlog_bytes]);
-    }
-
-    pub(super) fn take_early(&mut self) -> Vec<ClientInput> {
-        let mut early = std::mem::take(&mut self.early);
-        std::iter::from_fn(|| early.pop_front()).collect()
     }
 }

@@ -76,7 +76,10 @@ impl Replica {
             // A failure during recovery would only repeat, and keep the other streams down too.
             cx.shared.health.require_restart(failure.reason.to_string());
         }
-        self.clients.refuse_early(&self.local, cx, &error);
+        // A leader's stream answers its waiting publishes with the failure.
+        if !self.local.stream.is_leading() {
+            self.clients.refuse_waiting(&self.local, cx, &error);
+        }
         self.local.recovered(cx);
         self.local.touch(cx);
     }
