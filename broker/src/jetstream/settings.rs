@@ -92,7 +92,7 @@ fn of_server(options: &Options, capacity: Capacity) -> ServerLimits {
         storage_bytes_max: capacity.file_store(&options.jetstream),
         memory_budget: capacity.memory_budget(&options.jetstream),
         indexed_storage_bytes_max: capacity.indexed_storage(&options.jetstream),
-        step_removals_max: ServerLimits::default().step_removals_max,
+        turn_work: ServerLimits::default().turn_work,
         duplicate_window_max: configured.duplicate_window,
         ack_pending_max: configured.max_ack_pending.map(i64::from),
         request_batch_max: configured.max_request_batch.map(i64::from),

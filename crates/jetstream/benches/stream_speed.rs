@@ -11,10 +11,10 @@ use std::time::Instant;
 use api::jetstream::consumer::{AckPolicy, ConsumerAction, ConsumerConfig};
 use api::jetstream::stream::{Storage, StreamConfig};
 use bytes::Bytes;
-use jetstream::consumer::Budget;
 use jetstream::effect::Effects;
 use jetstream::facts::Identity;
 use jetstream::limits::Limits;
+use jetstream::stream::Input;
 use jetstream::{Outside, Publish, Request, Stream, Token};
 use store::Timestamp;
 use store::stream::{MemoryStore, Recovered};
@@ -79,12 +79,12 @@ fn measure(config: &StreamConfig, headers: &Bytes, subjects: u64, consumers: u64
             ConsumerConfig { durable_name, ack_policy: AckPolicy::Explicit, ..ConsumerConfig::default() };
         let action = ConsumerAction::default();
         let request = Request::CreateConsumer { config: Box::new(config), action, pedantic: false };
-        stream.handle_request(&mut world, &mut effects, Token::Reply(number), request);
+        stream.step(&mut world, &mut effects, Input::Request(Token::Reply(number), request));
         let entry = effects.proposal.split().freeze();
         stream.apply(&mut world, &mut effects, number + 1, &entry);
     }
     assert_eq!(stream.consumers().count() as u64, consumers);
-    stream.turn(&mut world, &mut effects, &mut Budget { messages: 100, bytes: 1 << 20 });
+    stream.poll(&mut world, &mut effects, true);
     effects.queue.clear();
     let payload = Bytes::from(vec![b'x'; 128]);
     let reply = Bytes::from_static(b"_INBOX.abcdefghijkl.12345");
@@ -98,9 +98,9 @@ fn measure(config: &StreamConfig, headers: &Bytes, subjects: u64, consumers: u64
                 headers: headers.clone(),
                 payload: payload.clone(),
             };
-            stream.handle_publish(&mut world, &mut effects, publish);
+            stream.step(&mut world, &mut effects, Input::Publish(publish));
         }
-        stream.turn(&mut world, &mut effects, &mut Budget { messages: 100, bytes: 1 << 20 });
+        stream.poll(&mut world, &mut effects, true);
         let entry = effects.proposal.split().freeze();
         stream.apply(&mut world, &mut effects, consumers + turn + 1, &entry);
         assert_eq!(effects.queue.len() as u64, TURN);

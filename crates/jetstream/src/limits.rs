@@ -13,6 +13,7 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::Storage;
 use budget::{Counter, Fill, Memory, Permit, Purpose, Usage};
 use serde::Serialize;
+use store::stream::Meter;
 
 use crate::holdings::Holdings;
 use crate::version::ActiveVersion;
@@ -32,9 +33,6 @@ const FAST_PER_STREAM_DEFAULT: usize = 1_000;
 const FAST_TOTAL_DEFAULT: u64 = 50_000;
 /// Default idle timeout of a batch.
 const BATCH_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
-
-/// Messages that a stream removes before other streams get a turn.
-const STEP_REMOVALS_DEFAULT: u64 = 8192;
 
 /// The uncharged memory of a stream's replica with a short configuration.
 pub const STREAM_BYTES: u64 = 20 << 10;
@@ -79,8 +77,8 @@ pub struct ServerLimits {
     pub memory_budget: u64,
     /// Disk space for the messages of file streams plus their indexes and message ids.
     pub indexed_storage_bytes_max: u64,
-    /// Messages that a stream removes before other streams get a turn.
-    pub step_removals_max: u64,
+    /// The work that a stream does before other streams get a turn, in the unit of [`Meter`].
+    pub turn_work: u64,
     /// Longest duplicate window of a stream.
     pub duplicate_window_max: Option<Duration>,
     /// `max_ack_pending` of a consumer.
@@ -107,6 +105,13 @@ pub struct ServerLimits {
     pub ack_domain: Option<String>,
 }
 
+impl ServerLimits {
+    /// The [items](Meter::ITEM) that a whole turn has room for.
+    pub(crate) fn turn_items(&self) -> u64 {
+        (self.turn_work / Meter::ITEM).max(1)
+    }
+}
+
 impl Default for ServerLimits {
     fn default() -> Self {
         Self {
@@ -114,7 +119,7 @@ impl Default for ServerLimits {
             storage_bytes_max: u64::MAX,
             memory_budget: u64::MAX,
             indexed_storage_bytes_max: u64::MAX,
-            step_removals_max: STEP_REMOVALS_DEFAULT,
+            turn_work: Meter::TURN,
             duplicate_window_max: None,
             ack_pending_max: None,
             request_batch_max: None,

@@ -2,6 +2,7 @@
 
 use std::ops::Deref;
 use std::sync::{Arc, Weak};
+use std::task::{Poll, ready};
 
 use store::Timestamp;
 use store::stream::{ColdRead, Count, Error, Filter, Lookahead, Message, StreamStore};
@@ -13,6 +14,7 @@ use crate::effect::{Effect, Effects, Priority};
 const WAITS_MAX: u8 = 16;
 
 /// Its reads fail with [`Error::Cold`] while the driver loads their data. The owner tries again after that.
+/// A search or a count is pending instead, both then and when it pauses for the next turn.
 #[derive(Debug, Default)]
 pub struct Reader(Option<Box<Waits>>);
 
@@ -117,10 +119,14 @@ impl Reader {
         filter: &Filter,
         from: &mut u64,
         lookahead: Option<&mut Lookahead>,
-    ) -> Result<Option<Message>, Error> {
+    ) -> Poll<Result<Option<Message>, Error>> {
         let (before, is_urgent) = (*from, self.is_urgent());
-        let found = self.read(store, effects, Priority::Foreground, |store| {
-            if is_urgent { store.next(filter, *from) } else { store.seek(filter, from, lookahead) }
+        let found = self.poll(store, effects, |store| {
+            if is_urgent {
+                store.next(filter, *from).map(Poll::Ready)
+            } else {
+                store.seek(filter, from, lookahead)
+            }
         });
         if *from > before {
             self.note_progress();
@@ -136,14 +142,40 @@ impl Reader {
         filter: &Filter,
         count: &mut Count,
         last: u64,
-    ) -> Result<(), Error> {
+    ) -> Poll<Result<(), Error>> {
         let (before, is_urgent) = (*count, self.is_urgent());
-        let result = self.read(store, effects, Priority::Foreground, |store| {
-            if is_urgent { count.finish(*store, filter, last) } else { store.count_on(filter, count, last) }
+        let result = self.poll(store, effects, |store| {
+            if is_urgent {
+                count.finish(store, filter, last).map(Poll::Ready)
+            } else {
+                store.count_on(filter, count, last)
+            }
         });
         if *count != before {
             self.note_progress();
         }
         result
     }
+
+    /// Attempts a query that may pause.
+    #[inline]
+    fn poll<T>(
+        &mut self,
+        store: &dyn StreamStore,
+        effects: &mut Effects,
+        query: impl FnOnce(&dyn StreamStore) -> Result<Poll<T>, Error>,
+    ) -> Poll<Result<T, Error>> {
+        let result =
+            ready!(pending_if_cold(self.read(store, effects, Priority::Foreground, |store| query(*store))))?;
+        if result.is_pending() {
+            self.0 = Some(Box::default());
+        }
+        result.map(Ok)
+    }
+}
+
+/// Turns a read that waits for the device into a pending one.
+#[inline]
+pub(crate) fn pending_if_cold<T>(result: Result<T, Error>) -> Poll<Result<T, Error>> {
+    if matches!(result, Err(Error::Cold(_))) { Poll::Pending } else { Poll::Ready(result) }
 }

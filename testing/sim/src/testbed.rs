@@ -369,5 +369,5 @@ fn use_production_sizes(config: &mut Config, settings: &mut Settings) {
     (config.block_bytes, config.open_bytes_max) = (SEGMENT_BYTES as u32, u64::MAX);
     config.busy_bytes = defaults.busy_bytes;
     config.recovery_patience = defaults.recovery_patience;
-    settings.limits.step_removals_max = Settings::default().limits.step_removals_max;
+    settings.limits.turn_work = Settings::default().limits.turn_work;
 }

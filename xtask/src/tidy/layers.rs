@@ -29,7 +29,7 @@ const STREAM_LAYERS: &[&[&str]] = &[
     &["context", "usage"],
     &["read"],
     &["leader"],
-    &["apply", "branch", "checkpoint", "durables", "input", "restore", "role", "transfer"],
+    &["apply", "branch", "checkpoint", "durables", "input", "restore", "role", "transfer", "turn"],
     &["backup"],
 ];
 

@@ -38,35 +38,6 @@ impl Context<'_> {
     }
 }
 
-/// How much may still be delivered in this turn, shared by the consumers of a stream.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Budget {
-    /// Messages.
-    pub messages: u32,
-    /// Bytes, counted as `max_bytes` of a pull request counts them.
-    pub bytes: u64,
-}
-
-impl Budget {
-    /// Whether either limit is reached.
-    pub fn is_spent(&self) -> bool {
-        self.messages == 0 || self.bytes == 0
-    }
-
-    /// Spends the rest if the store's reads have taken their share of the turn.
-    #[inline]
-    pub(crate) fn end_with_step(&mut self, store: &dyn StreamStore) {
-        if store.is_step_spent() {
-            self.messages = 0;
-        }
-    }
-
-    pub(crate) fn take(&mut self, size: u64) {
-        self.messages = self.messages.saturating_sub(1);
-        self.bytes = self.bytes.saturating_sub(size);
-    }
-}
-
 /// Why a message left the stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RemoveReason {

@@ -22,7 +22,7 @@ use store::Timestamp;
 use store::stream::{Error as StoreError, Filter, Removed, StreamStore};
 
 pub(crate) use context::Loss;
-pub use context::{Budget, Context, RemoveReason};
+pub use context::{Context, RemoveReason};
 pub use identity::Identity;
 pub use leader::Leader;
 pub use leader::ack::Acknowledgement;
@@ -304,10 +304,9 @@ impl Consumer {
         }
     }
 
-    /// Delivers until the budget is spent. Returns true if more can be delivered.
-    pub fn deliver(&mut self, ctx: &mut Context<'_>, budget: &mut Budget) -> bool {
-        let has_more =
-            self.leader.as_mut().is_some_and(|leader| leader.deliver(ctx, &self.committed, budget));
+    /// Delivers until the meter is spent. Returns true if more can be delivered.
+    pub fn deliver(&mut self, ctx: &mut Context<'_>) -> bool {
+        let has_more = self.leader.as_mut().is_some_and(|leader| leader.deliver(ctx, &self.committed));
         // No command follows the deliveries from a list that only the leader has.
         if self.standby.is_charged() {
             self.charge_standby(ctx.outside.limits());

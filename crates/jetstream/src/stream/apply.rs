@@ -7,7 +7,7 @@
 use api::jetstream::stream::StreamConfig;
 use budget::Queue;
 use bytes::Bytes;
-use store::stream::{Error as StoreError, WrittenAhead};
+use store::stream::{Error as StoreError, Meter, WrittenAhead};
 
 use super::Stream;
 use super::context::Context;
@@ -20,8 +20,6 @@ use crate::outside::Outside;
 /// doubles with each further multiple of the limit, so the queue grows with the logarithm of the command's work, and a
 /// turn's work follows its input.
 const OVERFLOW_BYTES_PER_REMOVAL: u64 = 8;
-/// A step applies this many bytes of queued entries for each removal of its allowance.
-const APPLIED_BYTES_PER_REMOVAL: u64 = 512;
 /// Subjects that the store prefetches at a time.
 const PREFETCH: usize = 32;
 
@@ -33,8 +31,6 @@ pub(super) struct EntryQueue {
     covered: u64,
     /// The bytes that have joined the queue since it was last empty.
     received_bytes: usize,
-    /// The entries of one turn share a step of the store, which has begun.
-    pub(super) has_begun_step: bool,
 }
 
 impl Stream {
@@ -61,24 +57,25 @@ impl Stream {
         let last = self.entries.entries.iter().next_back().map_or(self.state.applied, |(index, _)| *index);
         assert!(index > last, "entry {index} after {last}");
         let limits = outside.limits();
-        if !std::mem::replace(&mut self.entries.has_begun_step, true) {
-            self.state.store.begin_step(true);
-        }
+        let left = limits.server.turn_work.saturating_sub(self.turn.log);
         if !self.is_applying() {
             self.entries.received_bytes = 0;
         }
-        if self.is_applying() || self.failure().is_none() && self.state.store.is_step_spent() {
+        if self.is_applying() || self.failure().is_none() && left == 0 {
             let queue = &mut self.entries.entries;
             queue.push_back((index, entry.clone()), entry.len(), limits.queues());
             self.entries.received_bytes += entry.len();
             if !limits.may_queue(queue.bytes(), 0) {
                 let doublings = limits.queue_excess(queue.bytes()).saturating_sub(1);
                 let removals = (entry.len() as u64).div_ceil(OVERFLOW_BYTES_PER_REMOVAL);
-                self.take_step(outside, effects, removals.saturating_mul(1 << doublings.min(63)));
+                self.take_step(
+                    outside,
+                    effects,
+                    (removals * Meter::ITEM).saturating_mul(1 << doublings.min(63)),
+                );
             }
         } else if self.failure().is_none() {
-            self.state.begin_step(limits.server.step_removals_max);
-            self.apply_entry(outside, effects, index, entry);
+            self.turn.log += self.metered(left, |stream| stream.apply_entry(outside, effects, index, entry));
         }
     }
 
@@ -91,17 +88,21 @@ impl Stream {
     /// Takes the next step of a partly applied entry, or of the entries behind it.
     pub fn continue_apply(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
         if self.is_applying() {
-            let allowance = outside.limits().server.step_removals_max;
-            self.take_step(outside, effects, allowance.max(1));
+            let work = outside.limits().server.turn_work;
+            self.take_step(outside, effects, work);
         }
     }
 
-    fn take_step(&mut self, outside: &mut dyn Outside, effects: &mut Effects, allowance: u64) {
-        self.state.begin_step(allowance);
+    fn take_step(&mut self, outside: &mut dyn Outside, effects: &mut Effects, work: u64) {
+        self.metered(work, |stream| stream.apply_queued(outside, effects));
+    }
+
+    fn apply_queued(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
         // A stream that always has entries queued would never get a checkpoint. So once they would have filled the
         // queue, the store's reads end no step until it is empty.
-        let bytes = self.entries.received_bytes.max(self.entries.entries.bytes());
-        self.state.store.begin_step(outside.limits().may_queue(bytes, 0));
+        if !outside.limits().may_queue(self.entries.received_bytes.max(self.entries.entries.bytes()), 0) {
+            self.state.store.meter().ignore_store();
+        }
         let failed_lookups = self.state.store.integrity().failed_lookups;
         if let Err(error) = self.state.resume(&mut Env { outside, effects }) {
             return self.fail(effects, &error);
@@ -114,13 +115,11 @@ impl Stream {
             leader.command_resumed(&mut ctx);
             leader.execute_ready_requests(&mut ctx, &mut self.gets);
         }
-        let mut bytes_left = allowance.saturating_mul(APPLIED_BYTES_PER_REMOVAL);
-        while bytes_left > 0
-            && !self.state.is_paused()
+        while !self.state.is_paused()
             && let Some((index, entry)) = self.entries.entries.pop_front()
         {
-            bytes_left = bytes_left.saturating_sub(entry.len() as u64);
             self.apply_entry(outside, effects, index, &entry);
+            self.state.store.meter().spend(Meter::cost_of_bytes(entry.len() as u64));
             if self.state.store.is_step_spent() {
                 break;
             }

@@ -4,6 +4,7 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 use store::Timestamp;
+use store::stream::Meter;
 
 use super::health::Health;
 use super::state::{Consumers, Env, LastValues, ReplicatedState};
@@ -12,6 +13,11 @@ use crate::effect::{Effect, Effects, Send};
 use crate::limits::Limits;
 use crate::outside::Outside;
 use crate::request::{Response, Token};
+
+/// The bytes of answers in one unit of the meter, which makes 1 MiB in a turn.
+const ANSWER_BYTES_PER_UNIT: usize = 32;
+/// Answers may have to wait for a quorum, so a turn has only 64 KiB of them while the account's queues are full.
+const SCARCE_ANSWER_BYTES_PER_UNIT: usize = 2;
 
 pub(super) struct Context<'a> {
     pub(super) state: StateRef<'a>,
@@ -78,6 +84,15 @@ impl<'a> Context<'a> {
     pub(super) fn keep_last_values(&mut self, listing: Listing) {
         let state = &mut *self.state.0;
         state.last_values.keep(listing, &*state.store, self.env.outside.limits());
+    }
+
+    /// Charges the meter for the effects from `start` on. A small request can have a large answer, so a client that
+    /// pipelines reads could otherwise occupy the shard for seconds and fill the memory.
+    pub(super) fn charge_answers(&self, start: usize) {
+        let bytes: usize = self.env.effects.queue.range(start..).map(Effect::size).sum();
+        let has_room = self.limits().may_queue(0, Meter::TURN as usize * ANSWER_BYTES_PER_UNIT);
+        let rate = if has_room { ANSWER_BYTES_PER_UNIT } else { SCARCE_ANSWER_BYTES_PER_UNIT };
+        self.state.store.meter().spend(bytes.div_ceil(rate) as u64);
     }
 
     /// Answers an API request.

@@ -10,6 +10,7 @@ use super::leader::{self, Publish};
 use super::read::{self, direct};
 use crate::consumer::{Acknowledgement, CONSUMER_DELETED, FlowControlSubject};
 use crate::effect::{Effect, Effects, Send};
+use crate::limits::Limits;
 use crate::outside::Outside;
 use crate::request::{Request, Token};
 use crate::source::Sourced;
@@ -27,19 +28,70 @@ pub struct Incoming<'a> {
     pub payload: &'a [u8],
 }
 
+/// An event for [`Stream::step`].
+#[derive(Debug)]
+pub enum Input<'a> {
+    /// A client's message. A follower drops it.
+    Publish(Publish),
+    /// A message on the numbered subscription of the mirror or a source.
+    Sourced(u64, Sourced),
+    /// An API request, which is handled after all earlier input. The answer is an [`Effect::Reply`], possibly of a later
+    /// call. A follower serves only direct gets.
+    Request(Token, Request),
+    /// A read that is answered from the applied state, without waiting for pending commands. Other requests are refused.
+    /// With [`Token::NoReply`], it is answered in this call, however long that takes. Otherwise a list of consumers, or a
+    /// stream's health, leaves out the consumers whose backlog takes seconds to count.
+    Glance(Token, Request),
+    /// A pull request for the named consumer. The driver queues pulls only for existing consumers, so an unknown one was deleted.
+    Pull(&'a str, Incoming<'a>),
+    /// A client's answer to a delivery.
+    Ack(Acknowledgement<'a>),
+    /// A client's answer to a flow control request.
+    FlowControl(Incoming<'a>),
+    /// Interest in this watched subject has changed.
+    Interest(&'a [u8]),
+    /// The time of [`Stream::poll_timeout`] has come.
+    Timeout,
+}
+
 impl Stream {
+    /// Handles one input, within the turn's budget. [`Self::poll`] continues what that leaves unfinished.
+    #[inline]
+    pub fn step(&mut self, outside: &mut dyn Outside, effects: &mut Effects, input: Input<'_>) {
+        let left = outside.limits().server.turn_work.saturating_sub(self.turn.clients);
+        self.turn.clients += self.metered(left, |stream| match input {
+            Input::Publish(publish) => {
+                if let Some((leader, mut ctx)) = stream.as_leader(outside, effects) {
+                    leader.handle_publish(&mut ctx, publish);
+                }
+            }
+            Input::Sourced(inbox, message) => {
+                if stream.failure().is_none()
+                    && let Some((leader, mut ctx)) = stream.as_leader(outside, effects)
+                {
+                    leader.handle_sourced(&mut ctx, inbox, message);
+                }
+            }
+            Input::Request(token, request) => handle_request(stream, outside, effects, token, request),
+            Input::Glance(token, request) => handle_glance(stream, outside, effects, token, request),
+            Input::Pull(consumer, pull) => handle_pull(stream, outside, effects, consumer, pull),
+            Input::Ack(ack) => handle_ack(stream, outside, effects, ack),
+            Input::FlowControl(answer) => handle_flow_control(stream, outside, effects, answer),
+            Input::Interest(subject) => handle_interest(stream, outside, effects, subject),
+            Input::Timeout => handle_timeout(stream, outside, effects),
+        });
+    }
+
+    /// Whether reads have used up this turn's budget.
+    pub fn is_turn_spent(&self, limits: &Limits) -> bool {
+        self.turn.clients >= limits.server.turn_work
+    }
+
     /// Whether the stream can validate another message now. If not, the driver must hold messages back, because
     /// the stream has no limit for waiting publishes.
     #[inline]
     pub fn takes_messages(&self) -> bool {
         !self.is_applying() && !self.leader.as_ref().is_some_and(|leader| leader.has_waiting_input())
-    }
-
-    /// Handles a client's publish. A follower drops it.
-    pub fn handle_publish(&mut self, outside: &mut dyn Outside, effects: &mut Effects, publish: Publish) {
-        if let Some((leader, mut ctx)) = self.as_leader(outside, effects) {
-            leader.handle_publish(&mut ctx, publish);
-        }
     }
 
     /// Validates a message without storing it. A message of a batch is checked only for size. Returns the subject
@@ -51,150 +103,140 @@ impl Stream {
     ) -> Result<(Bytes, bool), ApiError> {
         leader::preview(self.leader.as_deref(), &self.state, &self.health, outside, publish)
     }
+}
 
-    /// Handles a message on a subscription of the mirror or a source.
-    pub fn handle_sourced(
-        &mut self,
-        outside: &mut dyn Outside,
-        effects: &mut Effects,
-        inbox: u64,
-        message: Sourced,
-    ) {
-        if self.failure().is_none()
-            && let Some((leader, mut ctx)) = self.as_leader(outside, effects)
-        {
-            leader.handle_sourced(&mut ctx, inbox, message);
-        }
+fn handle_request(
+    stream: &mut Stream,
+    outside: &mut dyn Outside,
+    effects: &mut Effects,
+    token: Token,
+    request: Request,
+) {
+    if !stream.is_leading() && !matches!(request, Request::DirectGet { .. }) {
+        return effects.push(Effect::Reply(token, Err(ErrorCode::CLUSTER_NOT_LEADER.into())));
     }
-
-    /// Handles an API request, after all earlier input. The answer is an [`Effect::Reply`], possibly of a later
-    /// call. A follower serves only direct gets.
-    pub fn handle_request(
-        &mut self,
-        outside: &mut dyn Outside,
-        effects: &mut Effects,
-        token: Token,
-        request: Request,
-    ) {
-        if !self.is_leading() && !matches!(request, Request::DirectGet { .. }) {
-            return effects.push(Effect::Reply(token, Err(ErrorCode::CLUSTER_NOT_LEADER.into())));
-        }
-        if let Some(error) = self.failure_error() {
-            return match request {
-                Request::DirectGet { reply, .. } => direct::send_status(effects, reply, direct::OFFLINE),
-                _ => effects.push(Effect::Reply(token, Err(error))),
-            };
-        }
-        let Some(leader) = &mut self.leader else { return self.read(outside, effects, token, request) };
-        let mut ctx = Context::new(&mut self.state, &self.health, outside, effects);
-        leader.handle_request(&mut ctx, &mut self.gets, token, request);
-    }
-
-    /// Answers a read from the applied state, without waiting for pending commands. Other requests are refused.
-    /// With [`Token::NoReply`], it answers in this call, however long that takes. Otherwise a list of consumers, or a
-    /// stream's health, leaves out the consumers whose backlog takes seconds to count.
-    pub fn handle_glance(
-        &mut self,
-        outside: &mut dyn Outside,
-        effects: &mut Effects,
-        token: Token,
-        request: Request,
-    ) {
-        let error = match (self.failure_error(), &self.health.stopped) {
-            (Some(error), _) => error,
-            _ if read::is_read(&request) => return self.read(outside, effects, token, request),
-            (None, Some(reason)) => ErrorCode::STREAM_OFFLINE_REASON.because(reason),
-            (None, None) => ErrorCode::BAD_REQUEST.into(),
+    if let Some(error) = failure_error(stream) {
+        return match request {
+            Request::DirectGet { reply, .. } => direct::send_status(effects, reply, direct::OFFLINE),
+            _ => effects.push(Effect::Reply(token, Err(error))),
         };
-        effects.push(Effect::Reply(token, Err(error)));
     }
+    let Some(leader) = &mut stream.leader else { return read(stream, outside, effects, token, request) };
+    let mut ctx = Context::new(&mut stream.state, &stream.health, outside, effects);
+    leader.handle_request(&mut ctx, &mut stream.gets, token, request);
+}
 
-    /// Handles a pull request. The driver queues pulls only for existing consumers, so an unknown consumer was deleted.
-    pub fn handle_pull(
-        &mut self,
-        outside: &mut dyn Outside,
-        effects: &mut Effects,
-        consumer: &str,
-        pull: Incoming<'_>,
-    ) {
-        let Some(reply) = pull.reply else { return };
-        let is_staged = self.state.rules.is_staged;
-        let Some(id) = self.consumer_number(consumer).filter(|_| !is_staged) else {
-            let headers = if is_staged {
-                direct::status(direct::OFFLINE)
-            } else {
-                Bytes::from_static(CONSUMER_DELETED)
-            };
-            let status = Send { subject: reply.clone(), reply: None, headers, payload: Bytes::new() };
-            return effects.push(Effect::Send(status));
-        };
-        self.context(outside, effects).call_consumer(id, |consumer, ctx| {
-            consumer.on_leader(|leader| leader.handle_pull(ctx, reply, pull.headers, pull.payload))
+fn handle_glance(
+    stream: &mut Stream,
+    outside: &mut dyn Outside,
+    effects: &mut Effects,
+    token: Token,
+    request: Request,
+) {
+    let error = match (failure_error(stream), &stream.health.stopped) {
+        (Some(error), _) => error,
+        _ if read::is_read(&request) => return read(stream, outside, effects, token, request),
+        (None, Some(reason)) => ErrorCode::STREAM_OFFLINE_REASON.because(reason),
+        (None, None) => ErrorCode::BAD_REQUEST.into(),
+    };
+    effects.push(Effect::Reply(token, Err(error)));
+}
+
+fn handle_pull(
+    stream: &mut Stream,
+    outside: &mut dyn Outside,
+    effects: &mut Effects,
+    consumer: &str,
+    pull: Incoming<'_>,
+) {
+    let Some(reply) = pull.reply else { return };
+    let is_staged = stream.state.rules.is_staged;
+    let Some(id) = stream.consumer_number(consumer).filter(|_| !is_staged) else {
+        let headers =
+            if is_staged { direct::status(direct::OFFLINE) } else { Bytes::from_static(CONSUMER_DELETED) };
+        let status = Send { subject: reply.clone(), reply: None, headers, payload: Bytes::new() };
+        return effects.push(Effect::Send(status));
+    };
+    stream.context(outside, effects).call_consumer(id, |consumer, ctx| {
+        consumer.on_leader(|leader| leader.handle_pull(ctx, reply, pull.headers, pull.payload))
+    });
+}
+
+fn handle_ack(
+    stream: &mut Stream,
+    outside: &mut dyn Outside,
+    effects: &mut Effects,
+    mut ack: Acknowledgement<'_>,
+) {
+    let is_replayed =
+        || stream.state.consumers.get(ack.consumer).is_some_and(|own| own.is_replayed(ack.tokens));
+    if stream.is_from_another_history(ack.tokens) && !is_replayed() {
+        // No message has this sequence, and the client still gets its confirmation.
+        ack.tokens.stream_sequence = 0;
+    }
+    stream.context(outside, effects).call_consumer(ack.consumer, |consumer, ctx| {
+        consumer.on_leader(|leader| leader.handle_ack(ctx, &ack))
+    });
+}
+
+fn handle_flow_control(
+    stream: &mut Stream,
+    outside: &mut dyn Outside,
+    effects: &mut Effects,
+    answer: Incoming<'_>,
+) {
+    let subject = FlowControlSubject::parse(answer.subject);
+    if let Some(id) = subject.and_then(|subject| stream.consumer_number(subject.consumer)) {
+        stream.context(outside, effects).call_consumer(id, |consumer, ctx| {
+            consumer.on_leader(|leader| leader.handle_flow_control(ctx, answer.subject, answer.headers))
         });
     }
+}
 
-    /// Handles a client's answer to a delivery.
-    pub fn handle_ack(
-        &mut self,
-        outside: &mut dyn Outside,
-        effects: &mut Effects,
-        ack: &Acknowledgement<'_>,
-    ) {
-        let mut ack = *ack;
-        let is_replayed =
-            || self.state.consumers.get(ack.consumer).is_some_and(|own| own.is_replayed(ack.tokens));
-        if self.is_from_another_history(ack.tokens) && !is_replayed() {
-            // No message has this sequence, and the client still gets its confirmation.
-            ack.tokens.stream_sequence = 0;
-        }
-        self.context(outside, effects).call_consumer(ack.consumer, |consumer, ctx| {
-            consumer.on_leader(|leader| leader.handle_ack(ctx, &ack))
-        });
+fn handle_interest(stream: &mut Stream, outside: &mut dyn Outside, effects: &mut Effects, subject: &[u8]) {
+    let mut ctx = stream.context(outside, effects);
+    for id in ctx.state.consumers.delivering_to(subject) {
+        ctx.call_consumer(id, |consumer, ctx| consumer.on_leader(|leader| leader.handle_interest(ctx)));
     }
+}
 
-    /// Handles a client's answer to a flow control request.
-    pub fn handle_flow_control(
-        &mut self,
-        outside: &mut dyn Outside,
-        effects: &mut Effects,
-        answer: Incoming<'_>,
-    ) {
-        let subject = FlowControlSubject::parse(answer.subject);
-        if let Some(id) = subject.and_then(|subject| self.consumer_number(subject.consumer)) {
-            self.context(outside, effects).call_consumer(id, |consumer, ctx| {
-                consumer.on_leader(|leader| leader.handle_flow_control(ctx, answer.subject, answer.headers))
-            });
-        }
+fn handle_timeout(stream: &mut Stream, outside: &mut dyn Outside, effects: &mut Effects) {
+    stream.state.dedupe.handle_timeout(stream.state.facts.now(outside));
+    if stream.failure().is_none()
+        && let Some((leader, mut ctx)) = stream.as_leader(outside, effects)
+        && let Err(error) = leader.handle_timeout(&mut ctx)
+    {
+        stream.fail(effects, &error);
     }
+}
 
-    /// Handles a change of interest in a watched subject.
-    pub fn handle_interest(&mut self, outside: &mut dyn Outside, effects: &mut Effects, subject: &[u8]) {
-        let mut ctx = self.context(outside, effects);
-        for id in ctx.state.consumers.delivering_to(subject) {
-            ctx.call_consumer(id, |consumer, ctx| consumer.on_leader(|leader| leader.handle_interest(ctx)));
-        }
+fn read(
+    stream: &mut Stream,
+    outside: &mut dyn Outside,
+    effects: &mut Effects,
+    token: Token,
+    request: Request,
+) {
+    let mut ctx = Context::new(&mut stream.state, &stream.health, outside, effects);
+    if let Some(leader) = &mut stream.leader {
+        let now = ctx.now();
+        return leader.answer_read(&mut ctx, &mut stream.gets, token, request, Some(now));
     }
-
-    fn read(&mut self, outside: &mut dyn Outside, effects: &mut Effects, token: Token, request: Request) {
-        let mut ctx = Context::new(&mut self.state, &self.health, outside, effects);
-        if let Some(leader) = &mut self.leader {
-            let now = ctx.now();
-            return leader.answer_read(&mut ctx, &mut self.gets, token, request, Some(now));
-        }
-        let info = |ctx: &Context<'_>| read::info::stream_info(&ctx.state, ctx.health, ctx.now());
-        if let Some(description) = read::answer(&mut ctx, &mut self.gets, token, request, None, info) {
-            description.advance(&mut ctx, None);
-        }
+    let start = ctx.env.effects.queue.len();
+    let info = |ctx: &Context<'_>| read::info::stream_info(&ctx.state, ctx.health, ctx.now());
+    if let Some(description) = read::answer(&mut ctx, &mut stream.gets, token, request, None, info) {
+        description.advance(&mut ctx, None);
     }
+    ctx.charge_answers(start);
+}
 
-    /// Why the state cannot be read. A stream that was stopped before it led may not have replayed its log.
-    fn failure_error(&self) -> Option<ApiError> {
-        match (self.failure(), &self.health.stopped) {
-            (Some(failure), _) => Some(ErrorCode::STREAM_GENERAL.because(&failure.reason)),
-            (None, Some(reason)) if !self.is_leading() => {
-                Some(ErrorCode::STREAM_OFFLINE_REASON.because(reason))
-            }
-            (None, _) => None,
+/// Why the state cannot be read. A stream that was stopped before it led may not have replayed its log.
+fn failure_error(stream: &Stream) -> Option<ApiError> {
+    match (stream.failure(), &stream.health.stopped) {
+        (Some(failure), _) => Some(ErrorCode::STREAM_GENERAL.because(&failure.reason)),
+        (None, Some(reason)) if !stream.is_leading() => {
+            Some(ErrorCode::STREAM_OFFLINE_REASON.because(reason))
         }
+        (None, _) => None,
     }
 }

@@ -6,9 +6,9 @@
 //! | `leader::Leader` | Clients, timers and the outcomes of commands | One term |
 //! | The other fields of [`Stream`] | Local events, such as damage and transfers | The process's |
 //!
-//! The driver passes input to the `handle_*` methods, commits the proposals in [`Effects`], and passes the
-//! committed entries to [`Stream::apply`]. It calls [`Stream::turn`] after a series of calls, and
-//! [`Stream::handle_timeout`] at the time that [`Stream::poll_timeout`] returns.
+//! The driver passes input to [`Stream::step`], commits the proposals in [`Effects`], and passes the committed entries
+//! to [`Stream::apply`]. It calls [`Stream::poll`] after a series of calls, and passes [`Input::Timeout`] at the time that
+//! [`Stream::poll_timeout`] returns.
 
 mod apply;
 pub mod backup;
@@ -27,6 +27,7 @@ mod role;
 mod state;
 pub mod transfer;
 mod ttl;
+mod turn;
 mod usage;
 
 use std::sync::Arc;
@@ -44,7 +45,7 @@ pub use checkpoint::CheckpointId;
 use context::Context;
 pub use durables::Durable;
 use health::{Health, LastLoss};
-pub use input::Incoming;
+pub use input::{Incoming, Input};
 use leader::{Leader, SourceIds};
 pub use leader::{Publish, check_deletable, check_purgeable, publish_error};
 use read::direct::PendingGets;
@@ -52,10 +53,11 @@ pub use role::refuse_gets;
 use state::ReplicatedState;
 pub use state::{ContentDigest, OpenError};
 use transfer::Transfer;
+use turn::Turn;
 use usage::Usage;
 
-use crate::consumer::{Budget, Consumer};
-use crate::effect::{Effect, Effects};
+use crate::consumer::Consumer;
+use crate::effect::Effects;
 pub use crate::facts;
 use crate::facts::{Identity, StreamFacts};
 use crate::headroom::{self, LimitUse};
@@ -72,6 +74,7 @@ pub struct Stream {
     health: Health,
     gets: PendingGets,
     transfer: Transfer,
+    turn: Turn,
     usage: Usage,
     source_ids: SourceIds,
     /// Catalogue version of the configuration that the stream was opened with.
@@ -94,6 +97,7 @@ impl Stream {
             health: Health::default(),
             gets: PendingGets::default(),
             transfer: Transfer::restore(&recovered.items)?,
+            turn: Turn::default(),
             usage: Usage::default(),
             source_ids: SourceIds::default(),
             initial_version: 0,
@@ -218,7 +222,7 @@ impl Stream {
         self.state.begin_content_digest()
     }
 
-    /// When [`Self::handle_timeout`] is due, in the time of [`Outside::now`]. The driver calls `turn` after it.
+    /// When [`Input::Timeout`] is due, in the time of [`Outside::now`]. The driver calls `poll` after it.
     pub fn poll_timeout(&self) -> Option<Timestamp> {
         if self.failure().is_some() {
             return None;
@@ -226,58 +230,6 @@ impl Stream {
         let leader = self.leader.as_ref().and_then(|leader| leader.poll_timeout(&self.state));
         let deadlines = [self.state.dedupe.poll_timeout(), self.state.checkpoints.poll_timeout(), leader];
         Some(self.facts().clock.server_time(deadlines.into_iter().flatten().min()?))
-    }
-
-    /// Runs the timers that are due.
-    pub fn handle_timeout(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
-        self.state.dedupe.handle_timeout(self.state.facts.now(outside));
-        if self.failure().is_none()
-            && let Some((leader, mut ctx)) = self.as_leader(outside, effects)
-            && let Err(error) = leader.handle_timeout(&mut ctx)
-        {
-            self.fail(effects, &error);
-        }
-    }
-
-    /// Ends a turn: continues deliveries and direct gets within the budget, and proposes the consumers' changes.
-    /// Returns true if there is more to do.
-    pub fn turn(&mut self, outside: &mut dyn Outside, effects: &mut Effects, budget: &mut Budget) -> bool {
-        self.settle(outside);
-        if self.failure().is_some() {
-            return false;
-        }
-        for damage in self.state.store.take_damage() {
-            self.state.last_values.clear();
-            self.health.note_lost(damage.sequences.clone(), self.state().last_sequence);
-            effects.push(Effect::Damaged(damage));
-        }
-        if self.health.last_loss.becomes_due(outside, &*self.state.store) {
-            self.record_losses();
-        }
-        self.state.store.plan_indexing();
-        if self.state.checkpoints.watch_garbage(&*self.state.store, self.state.facts.now(outside)) {
-            effects.push(Effect::Checkpoint);
-        }
-        // Requests, gets, deliveries and the next turn's input each get a step of the store, so none starves another.
-        self.state.store.begin_step(true);
-        let has_reads = self.leader.as_mut().is_some_and(|leader| {
-            let ctx = &mut Context::new(&mut self.state, &self.health, outside, effects);
-            let has_reads = if budget.is_spent() {
-                leader.has_waiting_reads()
-            } else {
-                leader.continue_reads(ctx, &mut self.gets)
-            };
-            let has_watchers = leader.continue_watchers(ctx, &mut self.gets);
-            leader.continue_descriptions(ctx) || has_reads || has_watchers
-        });
-        let has_direct_gets = self.gets.send(&self.state, outside.limits(), effects, budget);
-        self.state.store.begin_step(true);
-        let has_deliveries =
-            self.as_leader(outside, effects).is_some_and(|(leader, mut ctx)| leader.turn(&mut ctx, budget));
-        self.state.store.end_reads();
-        self.state.store.begin_step(true);
-        self.entries.has_begun_step = false;
-        has_deliveries || has_direct_gets || has_reads
     }
 
     /// Whether a burst has left buffers that are empty now. They spare a busy stream its allocations.
@@ -296,7 +248,7 @@ impl Stream {
         }
     }
 
-    /// Updates the usage counters of server and account. `turn` and `apply` call it too.
+    /// Updates the usage counters of server and account. `poll` and `apply` call it too.
     pub fn settle(&mut self, outside: &dyn Outside) {
         self.usage.update(&self.state, outside.limits());
         self.state.consumers.charge_inserted(outside.limits());

@@ -1,51 +1,84 @@
 //! Estimates the time that a stream's work takes, so that long work can be divided into steps.
 //!
-//! Both stores and the consumers charge it. The unit is one index entry or subject. With the default block size, a step is two or three milliseconds of those, or four reads
-//! from the device.
+//! It is the only measure of a turn's work. Both stores, the commands, the reads and the consumers charge it. The unit
+//! is the examination of one index entry or subject. Each piece of work makes some progress even if the meter is spent.
 
 use std::cell::Cell;
+use std::task::Poll;
 
 use crate::stream::work::{self, Work};
-use crate::stream::{BLOCK_BYTES_DEFAULT, Error};
 
-/// A step has one entry for this many bytes of a block, so small blocks let tests reach its end.
-const BLOCK_BYTES_PER_ENTRY: u32 = 256;
-const STEP_MIN: u32 = 128;
-const DEVICE_READS_PER_STEP: u64 = 4;
-/// The cost of a read from the page cache: that of the call, and one entry for so many bytes.
-const READ_COST: u64 = 16;
-const READ_BYTES_PER_ENTRY: u64 = 128;
+/// The least that a query examines before it pauses.
+const QUERY_MIN: u64 = 128;
+const DEVICE_READ: u64 = Meter::TURN / 4;
+/// Bytes that are copied in one unit.
+const BYTES_PER_UNIT: u64 = 128;
 
-/// The work of one stream.
+/// The work of one stream. It has no limit until [`Self::limit`] sets one.
 #[derive(Debug)]
 pub struct Meter {
-    step: u64,
     spent: Cell<u64>,
     /// The value of `spent` at which the caller's step ends.
     step_end: Cell<u64>,
+    ignores_store: Cell<bool>,
 }
 
-/// The value of the meter at which one query pauses.
+/// Whether a query pauses when the meter is spent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct PauseAt(u64);
+pub(crate) enum Pause {
+    WhenSpent,
+    Never,
+}
 
-impl PauseAt {
-    pub(crate) const NEVER: Self = Self(u64::MAX);
+/// The result of a query with [`Pause::Never`].
+pub(crate) fn unpaused<T>(result: Poll<T>) -> T {
+    let Poll::Ready(result) = result else { unreachable!("this query never pauses") };
+    result
 }
 
 impl Default for Meter {
     fn default() -> Self {
-        Self::new(BLOCK_BYTES_DEFAULT)
+        Self { spent: Cell::new(0), step_end: Cell::new(u64::MAX), ignores_store: Cell::new(false) }
     }
 }
 
 impl Meter {
-    pub(crate) fn new(block_bytes: u32) -> Self {
-        let step = (block_bytes / BLOCK_BYTES_PER_ENTRY).max(STEP_MIN).into();
-        Self { step, spent: Cell::new(0), step_end: Cell::new(u64::MAX) }
+    /// The default budget of a turn: two or three milliseconds, or four reads from the device.
+    pub const TURN: u64 = 32_768;
+    /// The cost of removing a message, or of listing a subject's last one.
+    pub const ITEM: u64 = 4;
+
+    /// The cost of reading a message from the page cache, or of sending it.
+    #[inline]
+    pub const fn cost_of_message(bytes: u64) -> u64 {
+        4 * Self::ITEM + Self::cost_of_bytes(bytes)
     }
 
-    /// Records work that takes as long as examining so many index entries.
+    /// The cost of copying bytes.
+    #[inline]
+    pub const fn cost_of_bytes(bytes: u64) -> u64 {
+        bytes / BYTES_PER_UNIT
+    }
+
+    /// Allows so much more work. `u64::MAX` removes the limit.
+    #[inline]
+    pub fn limit(&self, work: u64) {
+        self.step_end.set(self.spent.get().saturating_add(work));
+        self.ignores_store.set(false);
+    }
+
+    /// Until the next [`Self::limit`], counts only what is passed to [`Self::spend`], so a slow disk ends no step.
+    pub fn ignore_store(&self) {
+        self.ignores_store.set(true);
+    }
+
+    /// Records the caller's own work.
+    #[inline]
+    pub fn spend(&self, cost: u64) {
+        self.spent.update(|spent| spent + cost);
+    }
+
+    /// Records the examination of so many index entries.
     #[inline]
     pub fn charge(&self, entries: usize) {
         work::add(Work::Entry, entries);
@@ -53,6 +86,7 @@ impl Meter {
     }
 
     /// All work so far.
+    #[inline]
     pub fn spent(&self) -> u64 {
         self.spent.get()
     }
@@ -62,26 +96,9 @@ impl Meter {
         self.step_end.get().saturating_sub(self.spent.get())
     }
 
-    /// The work that a query may do before its pause. It is always enough for some progress.
-    pub(crate) fn until(&self, pause: PauseAt) -> usize {
-        usize::try_from(pause.0.saturating_sub(self.spent.get()).max(STEP_MIN.into())).unwrap_or(usize::MAX)
-    }
-
-    pub(crate) fn add_read(&self, bytes: usize) {
-        self.add(READ_COST + bytes as u64 / READ_BYTES_PER_ENTRY);
-    }
-
-    pub(crate) fn add_device_read(&self) {
-        self.add(self.step / DEVICE_READS_PER_STEP);
-    }
-
-    #[inline]
-    fn add(&self, cost: u64) {
-        self.spent.update(|spent| spent + cost);
-    }
-
-    pub(crate) fn begin_step(&self, is_limited: bool) {
-        self.step_end.set(if is_limited { self.after_step().0 } else { u64::MAX });
+    /// How many [items](Self::ITEM) to handle at once: at least one, and no more than a default turn has room for.
+    pub fn room_for_items(&self) -> u64 {
+        (self.left_in_step().min(Self::TURN) / Self::ITEM).max(1)
     }
 
     /// See [`StreamStore::is_step_spent`](crate::stream::StreamStore::is_step_spent).
@@ -90,17 +107,29 @@ impl Meter {
         self.spent.get() >= self.step_end.get()
     }
 
+    /// The entries that a query may examine before its pause.
+    pub(crate) fn until(&self, pause: Pause) -> usize {
+        let left = if pause == Pause::Never { u64::MAX } else { self.left_in_step().max(QUERY_MIN) };
+        usize::try_from(left).unwrap_or(usize::MAX)
+    }
+
+    /// Whether a query has to pause now. It must have saved some progress.
+    pub(crate) fn pauses(&self, pause: Pause) -> bool {
+        pause == Pause::WhenSpent && self.is_step_spent()
+    }
+
+    pub(crate) fn add_read(&self, bytes: usize) {
+        self.add(Self::cost_of_message(bytes as u64));
+    }
+
+    pub(crate) fn add_device_read(&self) {
+        self.add(DEVICE_READ);
+    }
+
     #[inline]
-    pub(crate) fn after_step(&self) -> PauseAt {
-        PauseAt(self.spent.get() + self.step)
-    }
-
-    pub(crate) fn has_reached(&self, pause: PauseAt) -> bool {
-        self.spent.get() >= pause.0
-    }
-
-    /// Pauses a query that has done its step. The query must have saved some progress.
-    pub(crate) fn check(&self, pause: PauseAt) -> Result<(), Error> {
-        if self.has_reached(pause) { Err(Error::pause()) } else { Ok(()) }
+    fn add(&self, cost: u64) {
+        if !self.ignores_store.get() {
+            self.spend(cost);
+        }
     }
 }

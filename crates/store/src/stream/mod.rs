@@ -30,6 +30,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::task::Poll;
 
 use bytes::Bytes;
 
@@ -317,7 +318,7 @@ pub enum Error {
     /// A replicated store cannot read a message. It is not lost, so readers must not skip it.
     #[error("{0}")]
     AwaitsRepair(Damage),
-    /// A cached read would have to wait for the device, or a query has done one step of its work. It can be repeated after [`ColdRead::run`].
+    /// A cached read would have to wait for the device. It can be repeated after [`ColdRead::run`].
     #[error("the data is not cached")]
     Cold(Arc<ColdRead>),
     /// The snapshot can no longer be read.
@@ -338,11 +339,6 @@ pub enum Error {
 }
 
 impl Error {
-    /// The end of a query's step.
-    fn pause() -> Self {
-        Self::Cold(ColdRead::empty())
-    }
-
     /// Describes a read error as damage.
     #[must_use]
     pub fn damage(&self) -> Damage {
@@ -443,25 +439,20 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// The first message at or after `from` that the filter lets through.
     fn next(&self, filter: &Filter, from: u64) -> Result<Option<Message>, Error>;
 
-    /// Like `next`, but it pauses with [`Error::Cold`] after each step of work. It moves `from` past the messages that do
+    /// Like `next`, but it pauses when the meter is spent. It moves `from` past the messages that do
     /// not match, so the next call continues there. A reader of several messages passes its `lookahead`.
     fn seek(
         &self,
         filter: &Filter,
         from: &mut u64,
         lookahead: Option<&mut Lookahead>,
-    ) -> Result<Option<Message>, Error>;
+    ) -> Result<Poll<Option<Message>>, Error>;
 
     /// Continues a count up to `last`, which was the last sequence when the count began, or is later. It pauses like `seek`.
-    fn count_on(&self, filter: &Filter, count: &mut Count, last: u64) -> Result<(), Error>;
+    fn count_on(&self, filter: &Filter, count: &mut Count, last: u64) -> Result<Poll<()>, Error>;
 
     /// The meter that the store and its readers charge.
     fn meter(&self) -> &Meter;
-
-    /// Resets the meter for the caller's next step. A step is unlimited until the first call.
-    fn begin_step(&self, is_limited: bool) {
-        self.meter().begin_step(is_limited);
-    }
 
     /// Whether the work of this step has taken a few milliseconds, so that the caller should let other streams run.
     /// That depends on the caches, so no replicated state may depend on it.

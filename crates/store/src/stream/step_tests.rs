@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::task::Poll;
 
-use super::{Append, Cache, Count, Error, Expiry, FileOptions, FileStore, Filter, MemoryStore, StreamStore};
+use super::{Append, Cache, Count, Expiry, FileOptions, FileStore, Filter, MemoryStore, Meter, StreamStore};
 use crate::Timestamp;
 use crate::disk::fault::FaultDisk;
 
@@ -26,18 +27,11 @@ impl Stream {
             FileOptions { block_bytes: 64 << 10, ..FileOptions::new(1, Arc::new(Cache::new(1 << 20))) };
         let (file, _) = FileStore::open(Arc::new(FaultDisk::new(1)), Path::new("/s"), options).unwrap();
         let stores = [
-            (Box::new(MemoryStore::new()) as Box<dyn StreamStore>, SUBJECTS[0]),
-            (Box::new(file), SUBJECTS[1]),
+            ((Box::new(MemoryStore::new()) as Box<dyn StreamStore>, Meter::TURN), SUBJECTS[0]),
+            ((Box::new(file), 256), SUBJECTS[1]),
         ];
-        stores.map(|(store, subjects)| {
-            store.begin_step(true);
-            let mut stream = Self {
-                step: store.meter().left_in_step(),
-                store,
-                subjects,
-                model: BTreeMap::new(),
-                random: 1,
-            };
+        stores.map(|((store, step), subjects)| {
+            let mut stream = Self { step, store, subjects, model: BTreeMap::new(), random: 1 };
             (0..rounds * subjects).for_each(|number| stream.append(number % subjects));
             stream
         })
@@ -46,6 +40,12 @@ impl Stream {
     fn below(&mut self, limit: u64) -> u64 {
         self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (self.random >> 33) % limit
+    }
+
+    /// The store, with the budget of another step.
+    fn next_step(&self) -> &dyn StreamStore {
+        self.store.meter().limit(self.step);
+        &*self.store
     }
 
     fn last(&self) -> u64 {
@@ -66,15 +66,15 @@ impl Stream {
         let (mut count, mut last) = (Count::after(after), self.last());
         for pauses in 0.. {
             let before = self.store.meter().spent();
-            let result = self.store.count_on(filter, &mut count, last);
+            let result = self.next_step().count_on(filter, &mut count, last).unwrap();
             assert!(
                 self.store.meter().spent() - before < 2 * self.step + 5000,
                 "one block may exceed the step"
             );
-            if !matches!(result, Err(Error::Cold(_))) {
+            if result.is_ready() {
                 let matches =
                     self.model.range(after + 1..=last).filter(|(_, own)| filter.matches(own.as_bytes()));
-                assert_eq!(result.map(|()| count.messages).unwrap(), matches.count() as u64, "after {after}");
+                assert_eq!(count.messages, matches.count() as u64, "after {after}");
                 return pauses;
             }
             for _ in 0..20 {
@@ -111,9 +111,9 @@ fn a_count_over_many_subjects_pauses_and_stays_exact() {
 fn a_count_whose_sum_is_dropped_reads_the_messages() {
     let [_, mut stream] = Stream::both(2);
     let (filter, mut count) = (Filter::one("orders.*.paid"), Count::after(0));
-    assert!(matches!(stream.store.count_on(&filter, &mut count, stream.last()), Err(Error::Cold(_))));
+    assert!(stream.next_step().count_on(&filter, &mut count, stream.last()).unwrap().is_pending());
     (0..2 * stream.subjects).for_each(|number| stream.append(number));
-    while stream.store.count_on(&filter, &mut count, stream.last()).is_err() {}
+    while stream.next_step().count_on(&filter, &mut count, stream.last()).unwrap().is_pending() {}
     assert_eq!(count.messages, stream.last() / 8 * 7);
 }
 
@@ -147,9 +147,9 @@ fn a_search_through_a_memory_stream_pauses() {
     stream.append(0);
     let (filter, mut from, mut pauses) = (Filter::one("orders.*.paid"), stream.subjects + 1, 0);
     let found = loop {
-        match stream.store.seek(&filter, &mut from, None) {
-            Err(Error::Cold(_)) => pauses += 1,
-            found => break found.unwrap().unwrap().sequence,
+        match stream.next_step().seek(&filter, &mut from, None).unwrap() {
+            Poll::Pending => pauses += 1,
+            Poll::Ready(found) => break found.unwrap().sequence,
         }
     };
     assert!(found == stream.last() && pauses > 0, "{found} after {pauses} pauses");

@@ -5,9 +5,10 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::task::Poll;
 
-use super::meter::{Meter, PauseAt};
-use super::{Count, Error, Filter, SubjectId, SubjectIndex, SubjectState};
+use super::meter::{Meter, Pause};
+use super::{Count, Filter, SubjectId, SubjectIndex, SubjectState};
 
 /// Nobody reports an abandoned sum. The oldest one is dropped beyond this number, and its count reads the messages instead.
 const SUMS_MAX: usize = 1024;
@@ -84,9 +85,9 @@ impl Sums {
         (index, meter): (&SubjectIndex, &Meter),
         (filter, count): (&Filter, &mut Count),
         rules: &Rules<'_>,
-        pause: PauseAt,
-    ) -> Result<Option<Totals>, Error> {
-        let Some(mut sum) = self.take_or_begin(filter, count, rules.budget) else { return Ok(None) };
+        pause: Pause,
+    ) -> Poll<Option<Totals>> {
+        let Some(mut sum) = self.take_or_begin(filter, count, rules.budget) else { return Poll::Ready(None) };
         let (totals, allowed) = (&mut sum.totals, sum.budget.min(meter.until(pause)));
         let walked = index.for_each_id_from(filter, &sum.next, allowed, &mut |id, state| {
             totals.all += state.messages;
@@ -96,15 +97,15 @@ impl Sums {
         meter.charge(walked.examined);
         sum.budget -= walked.examined;
         match walked.next {
-            _ if sum.totals.after.is_none() && !rules.wants_all => Ok(None),
-            None => Ok(Some(sum.totals)),
-            Some(_) if sum.budget == 0 => Ok(None),
+            _ if sum.totals.after.is_none() && !rules.wants_all => Poll::Ready(None),
+            None => Poll::Ready(Some(sum.totals)),
+            Some(_) if sum.budget == 0 => Poll::Ready(None),
             Some(next) => {
                 (count.sum, count.examined) = (Some(sum.id), count.examined + walked.examined);
                 let paused = &mut self.paused.borrow_mut();
                 paused.truncate(SUMS_MAX - 1);
                 paused.push_front(Sum { next, patience: index.len() + 1, ..sum });
-                Err(Error::pause())
+                Poll::Pending
             }
         }
     }

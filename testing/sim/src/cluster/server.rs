@@ -13,6 +13,7 @@ use store::crypt::{Cipher, SeededEntropy};
 use store::disk::Disk;
 use store::disk::fault::{FaultDisk, Loss};
 use store::disk::reserve::ReserveDisk;
+use store::stream::Meter;
 use store::wal;
 
 use super::backups::Backups;
@@ -207,7 +208,7 @@ impl Server {
                 memory_bytes_max: 1 << 30,
                 storage_bytes_max: 1 << 30,
                 // Replicas pause their removals at different points, and must still agree.
-                step_removals_max: [1, 3, 8192][self.index % 3],
+                turn_work: [Meter::ITEM, 32 * Meter::ITEM, Meter::TURN][self.index % 3],
                 ..ServerLimits::default()
             },
             rebalance: self.rebalance,

@@ -1,6 +1,7 @@
 //! `last_per_subject` consumers of a large bucket are served or refused, and survive restarts.
 
 use serde_json::{Value, json};
+use store::stream::Meter;
 
 use super::testbed::Testbed;
 use crate::message::{ACCOUNT, Message};
@@ -13,7 +14,7 @@ const REMEDY: &str = "retry when other watchers have read theirs";
 
 fn cluster() -> Testbed {
     Testbed::with(3, 1, |_, settings| {
-        (settings.limits.step_removals_max, settings.limits.waiting_bytes_max) = (500, WORKING_MEMORY);
+        (settings.limits.turn_work, settings.limits.waiting_bytes_max) = (500 * Meter::ITEM, WORKING_MEMORY);
     })
 }
 

@@ -4,6 +4,7 @@
 //! restart.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::task::Poll;
 use std::time::Duration;
 
 use jetstream::stream::transfer::ScrubCursor;
@@ -88,18 +89,21 @@ impl Scrub {
                 continue;
             }
             let is_done = replicas.with(*group, |replica, cx| {
-                let mut is_done = false;
-                replica.local.drive(cx, |stream, _, effects| {
-                    is_done = cursor.advance(stream, effects, &mut self.bytes_left);
+                let mut is_done = Poll::Pending;
+                replica.local.drive(cx, |stream, outside, effects| {
+                    is_done = cursor.advance(stream, outside, effects, &mut self.bytes_left);
                     stream.store().set_bookmark(Pass::Scrub, cursor.sequence());
                 });
-                replica.needs_scrub = !is_done;
-                if is_done {
+                replica.needs_scrub = is_done != Poll::Ready(true);
+                if !replica.needs_scrub {
                     replica.integrity.restart_comparison(&replica.local, cx);
                 }
                 is_done
             });
-            if is_done != Some(false) {
+            if is_done == Some(Poll::Pending) {
+                replicas.cx.agenda.unfinished.insert(*group);
+                return;
+            } else if is_done != Some(Poll::Ready(false)) {
                 self.passes.pop_front();
                 self.streams_left -= 1;
             }

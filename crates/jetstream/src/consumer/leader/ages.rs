@@ -1,5 +1,7 @@
 //! Finds the age of a consumer's oldest messages without waiting for the disk.
 
+use std::task::Poll;
+
 use api::duration::Nanos;
 use store::Timestamp;
 use store::stream::Filter;
@@ -50,7 +52,8 @@ impl OldestMessage {
             let found = self.reader.read(ctx.store, ctx.effects, Priority::Background, |store| {
                 store.seek(filter, &mut self.searched.1, None)
             });
-            self.known = found.ok()?.map(|message| (from, removed, message.timestamp));
+            let Ok(Poll::Ready(found)) = found else { return None };
+            self.known = found.map(|message| (from, removed, message.timestamp));
         }
         Some(self.known.map_or(Nanos::ZERO, |(.., time)| ctx.now().saturating_since(time).into()))
     }

@@ -1,12 +1,14 @@
 //! The search for the next message that has never been delivered.
 
+use std::task::{Poll, ready};
+
 use store::stream::{Error, Filter, Lookahead, Message, Removed};
 
 use crate::consumer::context::Context;
 use crate::consumer::state::backlog::Backlog;
 use crate::consumer::state::progress::State;
 use crate::consumer::state::replays::is_alias;
-use crate::reader::Reader;
+use crate::reader::{Reader, pending_if_cold};
 
 #[derive(Debug)]
 pub(super) struct Cursor {
@@ -46,22 +48,23 @@ impl Cursor {
         reader: &mut Reader,
         filter: &Filter,
         state: &State,
-    ) -> Result<Option<Message>, Error> {
+    ) -> Poll<Result<Option<Message>, Error>> {
         if let Some(initial) = &state.initial {
             for sequence in initial.sequences.after(state.delivered.stream) {
-                if let Some(message) = reader.load(ctx.store, ctx.effects, sequence)? {
-                    return Ok(Some(message));
+                if let Some(message) = ready!(pending_if_cold(reader.load(ctx.store, ctx.effects, sequence)))?
+                {
+                    return Poll::Ready(Ok(Some(message)));
                 }
             }
             self.next = self.next.max(initial.up_to.saturating_add(1));
         }
         let message =
-            reader.seek(ctx.store, ctx.effects, filter, &mut self.next, Some(&mut self.lookahead))?;
+            ready!(reader.seek(ctx.store, ctx.effects, filter, &mut self.next, Some(&mut self.lookahead)))?;
         self.next = match &message {
             Some(message) => message.sequence,
             None => self.next.max(ctx.store.state().last_sequence.saturating_add(1)),
         };
-        Ok(message)
+        Poll::Ready(Ok(message))
     }
 
     /// The matching ones of the proposed messages, if the search has reached them.

@@ -1,11 +1,12 @@
 //! Selects the next message and its receiver, and delivers it.
 
 use std::sync::atomic::Ordering::Relaxed;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
 use store::Timestamp;
-use store::stream::{Error, Filter, Message};
+use store::stream::{Filter, Message, Meter};
 
 use super::ack_subjects::AckSubjects;
 use super::cursor::Cursor;
@@ -16,13 +17,13 @@ use super::receiver::{Idle, Receiver, Rest};
 use super::receivers::Receivers;
 use super::wire::{send_status, with_header};
 use super::working::{Candidate, READ_AGAIN, WorkingCopy};
-use crate::consumer::context::{Budget, Context};
+use crate::consumer::context::Context;
 use crate::consumer::state::committed::Committed;
 use crate::consumer::state::key::{Key, key_of};
 use crate::consumer::state::progress::Holder;
 use crate::consumer::state::replays::is_alias;
 use crate::effect::{Deliver, Effect};
-use crate::reader::Reader;
+use crate::reader::{Reader, pending_if_cold};
 use crate::waiting::{PAUSE, may_hold_more};
 
 /// Pause before a consumer checks a congested receiver again.
@@ -50,13 +51,8 @@ pub(super) enum Obstacle {
 }
 
 /// Builds the key index. A guess at an unreadable key could break the order, so the consumer waits for the repair.
-pub(super) fn prepare(
-    ctx: &mut Context<'_>,
-    working: &mut WorkingCopy,
-    pace: &mut Pace,
-    budget: &mut Budget,
-) {
-    if let Err(error) = working.prepare(ctx.store, budget) {
+pub(super) fn prepare(ctx: &mut Context<'_>, working: &mut WorkingCopy, pace: &mut Pace) {
+    if let Err(error) = working.prepare(ctx.store) {
         ctx.effects.push(Effect::Damaged(error.damage()));
         pace.delay(ctx.now().saturating_add(READ_AGAIN));
     }
@@ -73,8 +69,8 @@ pub(super) fn lacks_memory(ctx: &Context<'_>, messages: usize) -> bool {
 }
 
 impl Round<'_> {
-    /// Delivers until the budget is spent, redeliveries first. Returns true if more can be delivered.
-    pub(super) fn run(mut self, ctx: &mut Context<'_>, budget: &mut Budget) -> bool {
+    /// Delivers until the meter is spent, redeliveries first. Returns true if more can be delivered.
+    pub(super) fn run(mut self, ctx: &mut Context<'_>) -> bool {
         if self.working.journal.is_output_full(ctx) {
             self.stop(ctx, Idle::Later);
             return false;
@@ -87,22 +83,24 @@ impl Round<'_> {
             return is_counted;
         }
         let turn = self.receivers.begin_turn();
-        prepare(ctx, self.working, self.pace, budget);
+        prepare(ctx, self.working, self.pace);
+        if self.working.keys().has_unread() && ctx.store.is_step_spent() {
+            return true;
+        }
         let rest = if self.working.fairness().is_some() { self.read_keys(ctx) } else { Rest::Nothing };
-        while !budget.is_spent() {
+        loop {
             match self.step(ctx, turn, rest) {
-                Ok(size) => {
-                    budget.take(size);
-                    budget.end_with_step(ctx.store);
-                }
+                Ok(size) => ctx.store.meter().spend(Meter::cost_of_message(size)),
                 Err(idle) => {
                     self.stop(ctx, idle);
                     self.working.is_ready = rest == Rest::More;
                     return self.working.is_ready;
                 }
             }
+            if ctx.store.is_step_spent() {
+                return true;
+            }
         }
-        true
     }
 
     fn stop(&mut self, ctx: &mut Context<'_>, idle: Idle) {
@@ -236,8 +234,9 @@ impl Round<'_> {
             let found = match self.working.next_parked(ctx, self.reader) {
                 Ok(None) if self.working.keys().has_unread() => return Err(Idle::Blocked),
                 Ok(None) => self.cursor.peek(ctx, self.reader, filter, self.working.state()),
-                freed => freed,
+                freed => pending_if_cold(freed),
             };
+            let Poll::Ready(found) = found else { return Err(Idle::Later) };
             let error = match found {
                 Ok(Some(message)) => return Ok(message),
                 Ok(None) => {
@@ -248,7 +247,6 @@ impl Round<'_> {
                         .cloned()
                         .ok_or(Idle::Empty);
                 }
-                Err(Error::Cold(_)) => return Err(Idle::Later),
                 Err(error) => error,
             };
             ctx.effects.push(Effect::Damaged(error.damage()));

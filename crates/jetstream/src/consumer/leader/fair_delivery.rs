@@ -1,7 +1,7 @@
 //! The part of a round of deliveries that only a consumer with a fairness key has.
 
 use bytes::Bytes;
-use store::stream::{Error, Matches, StreamStore};
+use store::stream::{Error, Matches, Meter, StreamStore};
 
 use super::delivery::{Round, lacks_memory};
 use super::fairness::Next;
@@ -13,16 +13,14 @@ use crate::consumer::state::replays::is_alias;
 use crate::effect::{Effect, Priority};
 use crate::waiting::PAUSE;
 
-/// The most messages whose keys one round reads.
-const READ_MAX: usize = 8192;
 /// The most messages of one search.
 const SEARCH_MAX: usize = 512;
 
 impl Round<'_> {
     /// Reads the keys that the leader lacks: first of the messages in its state, then of the new ones, which it parks.
     pub(super) fn read_keys(&mut self, ctx: &mut Context<'_>) -> Rest {
-        let mut count = 0;
-        while count < READ_MAX && (count == 0 || !ctx.store.is_step_spent()) {
+        let reserved = ctx.store.meter().left_in_step() / 2;
+        loop {
             let Some(fairness) = self.working.fairness() else { return Rest::Nothing };
             if self.reader.is_waiting() || fairness.is_full() {
                 return Rest::Waiting;
@@ -30,11 +28,14 @@ impl Round<'_> {
             let read =
                 if fairness.unread == Unread::Nothing { self.park_new(ctx) } else { self.read_held(ctx) };
             match read {
-                Ok(read) => count += read,
+                Ok(read) => ctx.store.meter().spend(read as u64 * Meter::ITEM),
                 Err(rest) => return rest,
             }
+            // The rest of the step is for deliveries.
+            if ctx.store.meter().left_in_step() <= reserved {
+                return Rest::More;
+            }
         }
-        Rest::More
     }
 
     /// Reads the key of the next pending or parked message.

@@ -1,34 +1,30 @@
 //! Limits the pending messages per ordering key. A message whose key is at the limit is parked, and others pass it.
 
 use api::jetstream::consumer::{ConsumerInfo, OrderingKey};
-use store::stream::{Error, Message, StreamStore};
+use store::stream::{Error, Message, Meter, StreamStore};
 
 use super::key_index::KeyIndex;
 use super::unread::Unread;
-use crate::consumer::context::{Budget, Context};
+use crate::consumer::context::Context;
 use crate::consumer::state::displaced::Displaced;
 use crate::consumer::state::key::{Key, key_of};
 use crate::consumer::state::progress::State;
 use crate::consumer::state::settings::{KEYS_MAX, Settings};
 use crate::reader::Reader;
 
-/// The messages that one info request may read for their keys.
-pub(super) const INFO_BUDGET: Budget = Budget { messages: 256, bytes: 1 << 20 };
-
 /// The index of a consumer with a limit per key. It is built on demand.
 #[derive(Debug, Default)]
 pub(super) struct Keys(Option<Box<KeyIndex>>);
 
 impl Keys {
-    /// Builds the index as far as the budget allows, if the consumer needs one. An incomplete index stops deliveries,
-    /// because the budget is then spent or the consumer waits. One that is full still delivers the messages that it has.
+    /// Builds the index as far as the meter allows, if the consumer needs one. An incomplete index stops deliveries,
+    /// because the meter is then spent or the consumer waits. One that is full still delivers the messages that it has.
     pub(super) fn build(
         &mut self,
         store: &dyn StreamStore,
         settings: &Settings,
         state: &State,
         displaced: &Displaced,
-        budget: &mut Budget,
     ) -> Result<(), Error> {
         if !settings.limits_keys() {
             self.0 = None;
@@ -39,7 +35,7 @@ impl Keys {
             displaced.sequences().for_each(|sequence| index.add_displaced(sequence, displaced.key(sequence)));
             index
         });
-        while !budget.is_spent()
+        while !store.is_step_spent()
             && let Some(sequence) = index.unread.next(state)
         {
             let is_parked = !index.unread.is_at_pending();
@@ -57,8 +53,7 @@ impl Keys {
                 Some(job) => (Some(key_of(ordering, &job.message.subject, &job.message.headers)), 0),
                 None => stored_key(store, ordering, sequence)?,
             };
-            budget.take(read_bytes);
-            budget.end_with_step(store);
+            store.meter().spend(Meter::cost_of_message(read_bytes));
             // A message that no longer exists has no key.
             match key {
                 Some(key) if is_parked => index.park(sequence, key),

@@ -49,13 +49,12 @@ use self::delivery::Round;
 use self::handover::{Clients, HandoverWriter};
 use self::health::Statistics;
 use self::journal::{Journal, holds_deliveries};
-use self::keys::INFO_BUDGET;
 use self::pace::Pace;
 use self::receivers::Receivers;
 use self::wire::{CONSUMER_DELETED, LEADERSHIP_CHANGE};
 use self::workers::Workers;
 use self::working::WorkingCopy;
-use super::context::{Budget, Context, Loss};
+use super::context::{Context, Loss};
 use super::state::committed::Committed;
 use super::state::progress::State;
 use super::state::report::Report;
@@ -203,17 +202,12 @@ impl Leader {
         self.working.journal.drop_command();
     }
 
-    pub(super) fn deliver(
-        &mut self,
-        ctx: &mut Context<'_>,
-        committed: &Committed,
-        budget: &mut Budget,
-    ) -> bool {
+    pub(super) fn deliver(&mut self, ctx: &mut Context<'_>, committed: &Committed) -> bool {
         self.with_ordered_output(ctx, |leader, ctx| {
             let (is_refiltering, now) = (leader.is_refiltering, ctx.now());
             let Self { working, cursor, reader, receivers, pace, ack_subjects, .. } = leader;
             Round { committed, working, cursor, reader, receivers, pace, ack_subjects, is_refiltering, now }
-                .run(ctx, budget)
+                .run(ctx)
         })
     }
 
@@ -254,7 +248,7 @@ impl Leader {
         }
         if let Some(keys) = &mut info.subjects_ack_pending {
             keys.is_blocked |= self.pace.waits_to_park();
-            delivery::prepare(ctx, &mut self.working, &mut self.pace, &mut { INFO_BUDGET });
+            delivery::prepare(ctx, &mut self.working, &mut self.pace);
             self.working.keys().describe(settings, info);
         }
         self.with_ordered_output(ctx, |leader, ctx| leader.receivers.describe(ctx, info));

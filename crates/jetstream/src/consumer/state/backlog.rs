@@ -1,6 +1,8 @@
 //! Counts the messages that a consumer has yet to deliver. The leader can rebuild the count at any time.
 
-use store::stream::{Count, Error, Filter, StreamStore};
+use std::task::Poll;
+
+use store::stream::{Count, Filter, StreamStore};
 
 use super::progress::State;
 use crate::consumer::context::Context;
@@ -21,7 +23,7 @@ impl Backlog {
         Self { count: Count::after(next.saturating_sub(1).max(initial)), reader: Reader::default() }
     }
 
-    /// Counts on, and returns the total. `None` means that the reader waits, and the call has to be repeated after that.
+    /// Counts on, and returns the total. `None` means that the reader waits or has paused, and the call has to be repeated.
     #[inline]
     fn poll(&mut self, store: &dyn StreamStore, effects: &mut Effects, filter: &Filter) -> Option<u64> {
         let last = store.state().last_sequence;
@@ -32,9 +34,9 @@ impl Backlog {
             return None;
         }
         match self.reader.count(store, effects, filter, &mut self.count, last) {
-            Ok(()) => Some(self.count.messages),
-            Err(Error::Cold(_)) => None,
-            Err(error) => {
+            Poll::Ready(Ok(())) => Some(self.count.messages),
+            Poll::Pending => None,
+            Poll::Ready(Err(error)) => {
                 effects.push(Effect::Damaged(error.damage()));
                 Some(0)
             }

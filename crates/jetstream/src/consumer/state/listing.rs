@@ -5,14 +5,11 @@
 
 use std::ops::RangeInclusive;
 
-use store::stream::{Error, Filter, Removed, StreamStore};
+use store::stream::{Error, Filter, Meter, Removed, StreamStore};
 
 use super::progress::InitialValues;
 use super::sequence_set::SequenceSet;
 use crate::limits::Limits;
-
-/// The subjects per step of [`Listing::complete`].
-const UNPAUSED_STEP: u64 = 8192;
 
 /// The part of the subject index in which a pattern can match.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +40,7 @@ pub(crate) struct Listing {
     /// The subject at which the next span was interrupted.
     resume_at: Option<Vec<u8>>,
     found: SequenceSet,
-    /// The allowance that all steps have spent.
+    /// The subjects that all steps have examined.
     spent: u64,
 }
 
@@ -67,19 +64,19 @@ impl Listing {
         }
     }
 
-    /// Spends one unit of `allowance` for each subject that it examines. Returns true when the list is complete.
-    pub(crate) fn step(&mut self, store: &dyn StreamStore, allowance: &mut u64) -> Result<bool, Error> {
-        while *allowance > 0
+    /// Examines up to `left` subjects, and charges the meter for them. Returns true when the list is complete.
+    pub(crate) fn step(&mut self, store: &dyn StreamStore, mut left: u64) -> Result<bool, Error> {
+        while left > 0
             && let Some(span) = self.spans.last()
         {
             let start = self.resume_at.take().unwrap_or_else(|| span.prefix.clone());
-            let before = *allowance;
+            let before = left;
             let mut proceed = |subject: &[u8]| {
                 if !span.contains(subject) {
                     return false;
                 }
-                match allowance.checked_sub(1) {
-                    Some(rest) => *allowance = rest,
+                match left.checked_sub(1) {
+                    Some(rest) => left = rest,
                     None => self.resume_at = Some(subject.to_vec()),
                 }
                 self.resume_at.is_none()
@@ -87,8 +84,9 @@ impl Listing {
             let found = store.last_per_subject_from(&self.filter, *self.among.end(), &start, &mut proceed)?;
             found.into_iter().filter(|own| self.among.contains(own)).for_each(|own| self.found.insert(own));
             // An empty span costs a lookup too.
-            *allowance = (before - 1).min(*allowance);
-            self.spent += before - *allowance;
+            left = (before - 1).min(left);
+            self.spent += before - left;
+            store.meter().spend((before - left) * Meter::ITEM);
             if self.resume_at.is_none() {
                 self.spans.pop();
             }
@@ -98,7 +96,7 @@ impl Listing {
 
     /// Takes all remaining steps. Each holds its sequences uncompressed, so they are short even without a pause.
     pub(crate) fn complete(&mut self, store: &dyn StreamStore) -> Result<(), Error> {
-        while !self.step(store, &mut { UNPAUSED_STEP })? {}
+        while !self.step(store, Meter::TURN / Meter::ITEM)? {}
         Ok(())
     }
 
@@ -108,7 +106,7 @@ impl Listing {
 
     /// Whether it has taken a whole step or more.
     pub(crate) fn is_long(&self, limits: &Limits) -> bool {
-        self.spent >= limits.server.step_removals_max
+        self.spent >= limits.server.turn_items()
     }
 
     pub(crate) fn filter(&self) -> &Filter {

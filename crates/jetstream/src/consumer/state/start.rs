@@ -62,9 +62,9 @@ impl Start {
         Ok(Self { sequence: Some(sequence), listing, last: store.state().last_sequence })
     }
 
-    /// Searches as far as `allowance` reaches, and reduces it by the work done. Returns true when the start is found.
-    pub fn step(&mut self, store: &dyn StreamStore, allowance: &mut u64) -> Result<bool, Error> {
-        self.listing.as_mut().map_or(Ok(true), |listing| listing.step(store, allowance))
+    /// Searches as far as the meter allows. Returns true when the start is found.
+    pub fn step(&mut self, store: &dyn StreamStore) -> Result<bool, Error> {
+        self.listing.as_mut().map_or(Ok(true), |listing| listing.step(store, store.meter().room_for_items()))
     }
 
     pub(crate) fn into_listing(self) -> Option<Listing> {

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use api::jetstream::consumer::ConsumerConfig;
-use store::stream::{Error as StoreError, Filter, Matches, StreamStore};
+use store::stream::{Error as StoreError, Filter, Matches, Meter, StreamStore};
 
 use super::progress::State;
 use super::sequence_set::SequenceSet;
@@ -34,12 +34,9 @@ impl Widening {
     /// The most messages of one search.
     const SEARCH_MAX: u64 = 512;
 
-    fn step(&mut self, store: &dyn StreamStore, allowance: &mut u64) -> Result<bool, StoreError> {
+    fn step(&mut self, store: &dyn StreamStore) -> Result<bool, StoreError> {
         while !self.unsearched.is_empty() {
-            if *allowance == 0 {
-                return Ok(false);
-            }
-            let (max, last) = (Self::SEARCH_MAX.min(*allowance), *self.unsearched.end());
+            let (max, last) = (Self::SEARCH_MAX.min(store.meter().room_for_items()), *self.unsearched.end());
             let Matches { sequences, next } =
                 store.search(&self.new, self.unsearched.clone(), max as usize)?;
             for sequence in sequences {
@@ -47,9 +44,13 @@ impl Widening {
                     self.found.insert(sequence);
                 }
             }
-            (*allowance, self.unsearched) = (*allowance - max, next.unwrap_or(last + 1)..=last);
+            self.unsearched = next.unwrap_or(last + 1)..=last;
+            store.meter().spend(max * Meter::ITEM);
+            if store.is_step_spent() {
+                break;
+            }
         }
-        Ok(true)
+        Ok(self.unsearched.is_empty())
     }
 }
 
@@ -81,20 +82,23 @@ impl Update {
         Self { config, refilter, widening }
     }
 
-    /// Spends one unit of `allowance` for each message that it checks. Returns true when none is left.
-    pub fn step(&mut self, store: &dyn StreamStore, allowance: &mut u64) -> Result<bool, StoreError> {
+    /// Checks messages until the meter is spent. Returns true when none is left.
+    pub fn step(&mut self, store: &dyn StreamStore) -> Result<bool, StoreError> {
         // A fair consumer has no initial values.
         if let Some(widening) = &mut self.widening {
-            return widening.step(store, allowance);
+            return widening.step(store);
         }
         let Some(Refilter { filter, kept, checked_up_to }) = &mut self.refilter else { return Ok(true) };
         loop {
             let Some(sequence) = kept.after(*checked_up_to).next() else { return Ok(true) };
-            let Some(rest) = allowance.checked_sub(1) else { return Ok(false) };
             if !store.subject_of(sequence)?.is_some_and(|subject| filter.matches(&subject)) {
                 kept.remove(sequence);
             }
-            (*allowance, *checked_up_to) = (rest, sequence);
+            *checked_up_to = sequence;
+            store.meter().spend(Meter::ITEM);
+            if store.is_step_spent() {
+                return Ok(false);
+            }
         }
     }
 

@@ -19,7 +19,6 @@ mod proposer;
 mod pub_ack;
 mod publish;
 mod reach;
-mod read_queue;
 mod replay;
 mod request_info;
 mod requests;
@@ -52,7 +51,6 @@ use pending::{PendingCommand, PendingCommands};
 use proposer::{Proposer, ack_subject};
 pub use pub_ack::publish_error;
 use publish::Input;
-use read_queue::ReadQueue;
 pub use requests::{check_deletable, check_purgeable};
 use retirements::Retirements;
 use returned_durables::ReturnedDurables;
@@ -68,10 +66,11 @@ use super::health::Health;
 use super::read::{Descriptions, info};
 use super::state::{Outcome, ReplicatedState};
 use crate::command::Command;
-use crate::consumer::{Budget, Handover, HandoverWriter, Identity};
+use crate::consumer::{Handover, HandoverWriter, Identity};
 use crate::effect::{Effect, Effects, Send};
 use crate::limits::Limits;
 use crate::outside::Outside;
+use crate::request::{Request, Token};
 use crate::source::Sourced;
 
 /// The leader of one stream, for one term.
@@ -80,7 +79,8 @@ pub(super) struct Leader {
     proposer: Proposer,
     /// A publish that depends on a pending removal, and the requests behind it.
     waiting: Queue<Input>,
-    reads: ReadQueue,
+    /// Reads beyond a turn's budget. They see the state of a later turn.
+    reads: Queue<(Token, Request)>,
     pub(super) descriptions: Descriptions,
     atomic_batches: AtomicBatches,
     fast_batches: FastBatches,
@@ -115,7 +115,7 @@ impl Leader {
             since: ctx.now(),
             proposer: Proposer::new(&ctx.state),
             waiting: Queue::default(),
-            reads: ReadQueue::default(),
+            reads: Queue::default(),
             descriptions: Descriptions::default(),
             atomic_batches: AtomicBatches::default(),
             fast_batches: FastBatches::default(),
@@ -294,13 +294,13 @@ impl Leader {
         Ok(())
     }
 
-    /// Lets consumers deliver within the budget and proposes their changes. Returns true if more can be delivered.
-    pub(super) fn turn(&mut self, ctx: &mut Context<'_>, budget: &mut Budget) -> bool {
+    /// Lets consumers deliver until the meter is spent, and proposes their changes. Returns true if more can be delivered.
+    pub(super) fn turn(&mut self, ctx: &mut Context<'_>) -> bool {
         let may_deliver = !ctx.state.is_paused() && !ctx.state.rules.is_staged;
         let proposed = self.proposer.offered(&ctx.state);
         let (consumers, mut consumer_ctx) = ctx.consumers();
         consumer_ctx.proposed = proposed;
-        let has_more = may_deliver && consumers.deliver(&mut consumer_ctx, budget);
+        let has_more = may_deliver && consumers.deliver(&mut consumer_ctx);
         let acks_start = ctx.env.effects.proposal.len();
         let was_deferrable = ctx.env.effects.deferrable_bytes == acks_start;
         self.proposer.propose_consumer_states(ctx);
@@ -355,7 +355,7 @@ impl Leader {
     ) {
         self.import_parts.clear();
         self.descriptions.refuse(effects, to_requests);
-        let reads = std::iter::from_fn(|| self.reads.waiting.pop_front());
+        let reads = std::iter::from_fn(|| self.reads.pop_front());
         let unordered = reads.chain(self.watchers.waiting.drain(..)).map(|(token, _)| token);
         for token in unordered.chain(self.proposer.pending.take_requests()).chain(self.retirements.take_all())
         {

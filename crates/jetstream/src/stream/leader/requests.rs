@@ -17,7 +17,6 @@ use super::validate::{View, staged_error};
 use super::{Leader, consumer_requests as consumers, import, replay, retirements};
 use crate::command::Command;
 use crate::consumer::Consumer;
-use crate::effect::Effect;
 use crate::request::{Request, Response, Token, check_purge};
 use crate::stream::context::Context;
 use crate::stream::read;
@@ -189,7 +188,6 @@ impl Leader {
 
     /// Repeats the oldest request that waits for a listing. Returns true if another turn can do more.
     pub(crate) fn continue_watchers(&mut self, ctx: &mut Context<'_>, gets: &mut PendingGets) -> bool {
-        self.watchers.examined = 0;
         // The end of a paused command or of a change of the consumers brings another turn.
         if self.watchers.waiting.is_empty() || ctx.state.is_paused() {
             return false;
@@ -219,29 +217,31 @@ impl Leader {
         token: Token,
         request: Request,
     ) {
-        if !self.reads.is_busy(ctx.limits()) {
+        if self.reads.is_empty() && !ctx.state.store.is_step_spent() {
             self.answer_read(ctx, gets, token, request, None);
-        } else if let Some(bytes) = admit(ctx, &request, self.reads.waiting.bytes()) {
-            self.reads.waiting.push_back((token, request), bytes, ctx.limits().queues());
+        } else if let Some(bytes) = admit(ctx, &request, self.reads.bytes()) {
+            self.reads.push_back((token, request), bytes, ctx.limits().queues());
         }
     }
 
-    /// Answers the waiting reads that fit into a new turn. Returns true if more are left.
+    /// Answers the waiting reads until the meter is spent. Returns true if more are left.
     pub(crate) fn continue_reads(&mut self, ctx: &mut Context<'_>, gets: &mut PendingGets) -> bool {
-        self.reads.begin_turn();
         // A paused command is half applied. Its end brings another turn.
         if ctx.state.is_paused() {
             return false;
         }
-        while let Some((token, request)) = self.reads.pop_due(ctx.limits()) {
+        while !ctx.state.store.is_step_spent()
+            && let Some((token, request)) = self.reads.pop_front()
+        {
             self.answer_read(ctx, gets, token, request, None);
         }
         !self.reads.is_empty()
     }
 
-    /// Whether reads wait for a later turn.
+    /// Whether reads, watchers or descriptions wait for a later turn.
+    #[inline]
     pub(crate) fn has_waiting_reads(&self) -> bool {
-        !self.reads.is_empty()
+        !self.reads.is_empty() || !self.watchers.waiting.is_empty() || !self.descriptions.is_empty()
     }
 
     /// Continues the answers that describe consumers. Returns true if another turn can do more.
@@ -265,7 +265,7 @@ impl Leader {
             description.monitored_at = monitored_at;
             self.descriptions.schedule(ctx, unlogged, description);
         }
-        self.reads.count_answer(ctx.env.effects.queue.range(start..).map(Effect::size).sum());
+        ctx.charge_answers(start);
     }
 
     fn update(

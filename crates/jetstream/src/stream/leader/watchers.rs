@@ -41,8 +41,6 @@ impl Plan {
 pub(super) struct Watchers {
     /// The requests that wait for a listing, the oldest first. The API has charged their memory.
     pub(super) waiting: VecDeque<(Token, Request)>,
-    /// The subjects that this turn's listings have examined.
-    pub(super) examined: u64,
     /// Whether the oldest request has missed its turn because a change of the consumers was pending.
     pub(super) is_held_up: bool,
     /// The consumer with [`Plan::Leader`] whose creation is proposed.
@@ -60,13 +58,13 @@ impl Watchers {
         if config.deliver_policy != DeliverPolicy::LastPerSubject {
             return Ok(Some(Plan::Replicas));
         }
-        if !self.waiting.is_empty() || self.examined >= step_size(ctx) {
+        if !self.waiting.is_empty() || ctx.state.store.is_step_spent() {
             return Ok(None);
         }
         let mut listing = ctx.last_values().take(&filter_of(config));
-        let mut allowance = step_size(ctx);
-        let is_complete = listing.step(&*ctx.state.store, &mut allowance).map_err(failed)?;
-        self.examined += step_size(ctx) - allowance;
+        // It takes a whole step, because a shorter listing would not be kept.
+        let is_complete =
+            listing.step(&*ctx.state.store, ctx.limits().server.turn_items()).map_err(failed)?;
         if let Some(start) = start_without_list(ctx, &listing).map_err(failed)? {
             return Ok(Some(Plan::Nowhere { start }));
         }
@@ -121,13 +119,9 @@ pub(super) fn check_listing(ctx: &Context<'_>, config: &ConsumerConfig) -> Resul
     check_initial_values(ctx.limits(), InitialList::Committed.bytes(size))
 }
 
-fn step_size(ctx: &Context<'_>) -> u64 {
-    ctx.limits().server.step_removals_max.max(1)
-}
-
 fn first_step(ctx: &Context<'_>, filter: &Filter) -> Result<Listing, StoreError> {
     let mut listing = Listing::new(filter, 0..=u64::MAX);
-    listing.step(&*ctx.state.store, &mut step_size(ctx)).map(|_| listing)
+    listing.step(&*ctx.state.store, ctx.limits().server.turn_items()).map(|_| listing)
 }
 
 /// The first sequence of a complete listing, or the stream's next one if it is empty.

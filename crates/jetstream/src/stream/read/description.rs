@@ -21,8 +21,8 @@ use crate::request::{Response, Token};
 use crate::stream::context::Context;
 use crate::stream::state::Notes;
 
-/// The consumers that one answer gets in a turn.
-const TURN_CONSUMERS: usize = 1024;
+/// The work of describing one consumer, in the unit of the meter.
+const CONSUMER_WORK: u64 = 32;
 /// How long monitoring waits for counts. Afterwards it takes as long again for the consumers that need no wait.
 const MONITORING_WAIT: Duration = Duration::from_millis(1500);
 /// A queue of this size refuses new requests. That is more than 10,000 requests about one consumer.
@@ -100,7 +100,7 @@ impl Description {
             self.left_out.extend(self.consumers.drain(..));
         }
         while let Some(&id) = self.consumers.front() {
-            if may_wait && done > 0 && (done == TURN_CONSUMERS || ctx.state.store.is_step_spent()) {
+            if may_wait && done > 0 && ctx.state.store.is_step_spent() {
                 return Some(self);
             }
             let info = ctx.call_consumer(id, |consumer, ctx| {
@@ -119,6 +119,7 @@ impl Description {
                 }
             }
             self.consumers.pop_front();
+            ctx.state.store.meter().spend(CONSUMER_WORK);
             done += 1;
         }
         if let Response::StreamPage { info, .. } = &mut self.response
@@ -231,6 +232,10 @@ impl Descriptions {
         let mut next = self.single.iter().chain(self.lists.iter().next());
         next.any(|own| !own.counter(ctx).is_some_and(Reader::is_waiting))
             || self.lists.iter().any(|own| own.is_overdue(ctx, MONITORING_WAIT))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.single.is_empty() && self.lists.is_empty()
     }
 
     pub(crate) fn refuse(&mut self, effects: &mut Effects, error: &ApiError) {

@@ -5,6 +5,7 @@
 //! one of its messages makes it read at once.
 
 use std::collections::VecDeque;
+use std::task::{Poll, ready};
 
 use api::ApiError;
 use api::jetstream::request::MsgGet;
@@ -13,17 +14,16 @@ use budget::Queue;
 use bytes::Bytes;
 use codec::header::Builder;
 use store::Timestamp;
-use store::stream::{Count, Error as StoreError, Filter, Lookahead, Message, StreamStore};
+use store::stream::{Count, Error as StoreError, Filter, Lookahead, Message, Meter, StreamStore};
 
 use super::get;
 use super::parked::{COMPARED_MAX, Found, Get, ParkedGets, READS_MAX, Requester};
 use crate::clock::{api_time, timestamp};
 use crate::command::{Command, Rollup};
-use crate::consumer::Budget;
 use crate::effect::{Effect, Effects, Send};
 use crate::limits::Limits;
 use crate::outside::Outside;
-use crate::reader::Reader;
+use crate::reader::{Reader, pending_if_cold};
 use crate::request::{Response, Token};
 use crate::stream::state::ReplicatedState;
 
@@ -185,21 +185,22 @@ impl PendingGets {
         if gets == 0 && !has_batches {
             return;
         }
-        let bytes = BEFORE_COMMAND_BYTES.saturating_sub(effects.queue.iter().map(Effect::size).sum());
-        let mut budget = Budget { messages: gets as u32, bytes: bytes as u64 };
-        while !budget.is_spent()
-            && let Some((get, _)) = self.parked.pop()
-        {
-            budget.take(send_now(state, effects, get));
+        let mut bytes_left =
+            BEFORE_COMMAND_BYTES.saturating_sub(effects.queue.iter().map(Effect::size).sum()) as u64;
+        for _ in 0..gets {
+            let Some((get, _)) = (bytes_left > 0).then(|| self.parked.pop()).flatten() else { break };
+            bytes_left = bytes_left.saturating_sub(send_now(state, effects, get));
         }
-        budget.messages = SUBJECTS_MAX as u32 + 1;
-        for _ in 0..if has_batches && !budget.is_spent() { self.batches.len() } else { 0 } {
-            let rest = self.batches.pop_front().and_then(|batch| {
-                if batch.precedes(state, command) {
-                    batch.advance(state, effects, &mut budget, true)
-                } else {
-                    Some(batch)
+        let mut messages_left = SUBJECTS_MAX + 1;
+        for _ in 0..if has_batches { self.batches.len() } else { 0 } {
+            let rest = self.batches.pop_front().and_then(|mut batch| {
+                let precedes = batch.precedes(state, command);
+                while precedes && messages_left > 0 && bytes_left > 0 {
+                    batch.reader = Reader::blocking();
+                    bytes_left = bytes_left.saturating_sub(batch.send_next(state, effects)?);
+                    messages_left -= 1;
                 }
+                Some(batch)
             });
             rest.into_iter().for_each(|batch| self.push(batch, outside.limits()));
         }
@@ -223,51 +224,54 @@ impl PendingGets {
         self.batches.push_back(batch, size, limits.queues());
     }
 
-    /// Continues the gets within the budget. Returns true if another turn can do more.
-    pub(crate) fn send(
+    /// Answers the parked single gets until the meter is spent. Returns true if another turn can do more.
+    pub(crate) fn send_singles(&mut self, state: &ReplicatedState, effects: &mut Effects) -> bool {
+        let store = &*state.store;
+        while !self.parked.is_empty() {
+            if store.is_step_spent() {
+                return true;
+            }
+            match self.parked.poll(store, effects) {
+                Some((get, found)) => {
+                    store.meter().spend(Meter::cost_of_message(send_one(state, effects, get, found)))
+                }
+                None => return store.is_step_spent(),
+            }
+        }
+        false
+    }
+
+    /// The same for batches.
+    pub(crate) fn send_batches(
         &mut self,
         state: &ReplicatedState,
         limits: &Limits,
         effects: &mut Effects,
-        budget: &mut Budget,
     ) -> bool {
-        if self.parked.is_empty() && self.batches.is_empty() {
-            self.has_cold_batch = false;
-            return false;
-        }
-        state.store.begin_step(true);
-        // Single gets have a budget of their own, so that a batch begins in the turn of its request.
-        let mut own = *budget;
-        while !own.is_spent()
-            && let Some((get, found)) = self.parked.poll(&*state.store, effects)
-        {
-            own.take(send_one(state, effects, get, found));
-            own.end_with_step(&*state.store);
-        }
-        state.store.begin_step(true);
         // The batches that wait for the disk stay in front, which limits their number.
         let mut waiting = Vec::new();
-        while !budget.is_spent()
+        while !self.batches.is_empty()
             && waiting.len() < READS_MAX
             && !state.store.is_step_spent()
             && let Some(batch) = self.batches.pop_front()
         {
-            match batch.advance(state, effects, budget, false) {
-                Some(batch)
-                    if budget.is_spent() || state.store.is_step_spent() && !batch.reader.is_waiting() =>
-                {
-                    self.push(batch, limits)
-                }
+            match batch.advance(state, effects) {
+                Some(batch) if !batch.reader.is_waiting() => self.push(batch, limits),
                 rest => waiting.extend(rest),
             }
         }
-        self.has_cold_batch = !waiting.is_empty() || !self.batches.is_empty() && state.store.is_step_spent();
+        let has_more = !self.batches.is_empty() && state.store.is_step_spent();
+        self.has_cold_batch = !waiting.is_empty() || has_more;
         for batch in waiting.into_iter().rev() {
             let size = batch.size;
             self.batches.push_front(batch, size, limits.queues());
         }
-        (budget.is_spent() || state.store.is_step_spent()) && !self.batches.is_empty()
-            || own.is_spent() && !self.parked.is_empty()
+        has_more
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.parked.is_empty() && self.batches.is_empty() && !self.has_cold_batch
     }
 }
 
@@ -303,18 +307,22 @@ impl Batch {
             size: size_of::<Self>() + reply.len() + request.next_by_subj.len(),
         };
         match batch.count(store, effects) {
-            Ok(()) | Err(Refusal::Store(StoreError::Cold(_))) => Ok(batch),
-            Err(refusal) => Err(refusal),
+            Poll::Ready(Err(refusal)) => Err(refusal),
+            Poll::Ready(Ok(())) | Poll::Pending => Ok(batch),
         }
     }
 
     /// Continues the count of the matching messages.
-    fn count(&mut self, store: &dyn StreamStore, effects: &mut Effects) -> Result<(), Refusal> {
-        let Some(count) = &mut self.count else { return Ok(()) };
-        self.reader.count(store, effects, &self.filter, count, self.up_to)?;
+    fn count(&mut self, store: &dyn StreamStore, effects: &mut Effects) -> Poll<Result<(), Refusal>> {
+        let Some(count) = &mut self.count else { return Poll::Ready(Ok(())) };
+        ready!(self.reader.count(store, effects, &self.filter, count, self.up_to))?;
         (self.pending, self.count) = (count.messages, None);
         // A negative batch size gets the end marker instead.
-        if self.pending == 0 && self.messages > 0 { Err(Refusal::Status(NOT_FOUND)) } else { Ok(()) }
+        Poll::Ready(if self.pending == 0 && self.messages > 0 {
+            Err(Refusal::Status(NOT_FOUND))
+        } else {
+            Ok(())
+        })
     }
 
     /// A batch with the last message of each matching subject.
@@ -381,74 +389,61 @@ impl Batch {
         }
     }
 
-    /// Sends messages within the budget. Returns the batch unless it has ended.
-    fn advance(
-        mut self,
-        state: &ReplicatedState,
-        effects: &mut Effects,
-        budget: &mut Budget,
-        blocks: bool,
-    ) -> Option<Self> {
-        while !budget.is_spent() && (blocks || !self.reader.is_waiting()) {
-            if blocks {
-                self.reader = Reader::blocking();
-            }
-            let store = &*state.store;
-            match self.count(store, effects).and_then(|()| Ok(self.next(store, effects)?)) {
-                Ok(Some(message)) => self.send(effects, state.facts.name(), message, budget),
-                Err(Refusal::Store(StoreError::Cold(_))) => {}
-                Ok(None) => {
-                    self.send_end(effects);
-                    return None;
-                }
-                Err(refusal) => {
-                    refusal.send(effects, self.reply);
-                    return None;
-                }
-            }
-            if !blocks && store.is_step_spent() {
-                break;
-            }
+    /// Sends messages until the meter is spent or the disk has to be read. Returns the batch unless it has ended.
+    fn advance(mut self, state: &ReplicatedState, effects: &mut Effects) -> Option<Self> {
+        while !state.store.is_step_spent() && !self.reader.is_waiting() {
+            let size = self.send_next(state, effects)?;
+            state.store.meter().spend(Meter::cost_of_message(size));
         }
         Some(self)
+    }
+
+    /// Sends a message unless it is pending, and returns the bytes sent. `None` once the batch has ended.
+    fn send_next(&mut self, state: &ReplicatedState, effects: &mut Effects) -> Option<u64> {
+        match self.next(&*state.store, effects) {
+            Poll::Pending => return Some(0),
+            Poll::Ready(Ok(Some(message))) => return Some(self.send(effects, state.facts.name(), message)),
+            Poll::Ready(Ok(None)) => self.send_end(effects),
+            Poll::Ready(Err(refusal)) => refusal.send(effects, self.reply.clone()),
+        }
+        None
     }
 
     fn next(
         &mut self,
         store: &dyn StreamStore,
         effects: &mut Effects,
-    ) -> Result<Option<Message>, StoreError> {
+    ) -> Poll<Result<Option<Message>, Refusal>> {
+        ready!(self.count(store, effects))?;
         if self.messages == 0 || self.bytes == 0 {
-            return Ok(None);
+            return Poll::Ready(Ok(None));
         }
         match &mut self.selection {
             Selection::Range { next, lookahead } => {
-                let found = self
-                    .reader
-                    .seek(store, effects, &self.filter, next, Some(lookahead))?
+                let found = ready!(self.reader.seek(store, effects, &self.filter, next, Some(lookahead)))?
                     .filter(|message| message.sequence <= self.up_to);
                 *next = found.as_ref().map_or(u64::MAX, |message| message.sequence + 1);
-                Ok(found)
+                Poll::Ready(Ok(found))
             }
             Selection::List(sequences) => {
                 while let Some(sequence) = sequences.front() {
-                    let found = self.reader.load(store, effects, *sequence)?;
+                    let found = ready!(pending_if_cold(self.reader.load(store, effects, *sequence)))?;
                     sequences.pop_front();
                     if found.is_some() {
-                        return Ok(found);
+                        return Poll::Ready(Ok(found));
                     }
                     self.pending -= 1;
                 }
-                Ok(None)
+                Poll::Ready(Ok(None))
             }
         }
     }
 
-    fn send(&mut self, effects: &mut Effects, stream: &str, message: Message, budget: &mut Budget) {
+    /// Returns the size of the message.
+    fn send(&mut self, effects: &mut Effects, stream: &str, message: Message) -> u64 {
         let size = (message.subject.len() + message.headers.len() + message.payload.len()) as u64;
         self.messages -= 1;
         self.bytes = self.bytes.saturating_sub(size);
-        budget.take(size);
         let headers = if self.omits_headers {
             Bytes::new()
         } else {
@@ -459,9 +454,10 @@ impl Batch {
         };
         self.last = message.sequence;
         send(effects, self.reply.clone(), headers, message.payload);
+        size
     }
 
-    fn send_end(self, effects: &mut Effects) {
+    fn send_end(&self, effects: &mut Effects) {
         let Self { reply, pending, last, up_to, .. } = self;
         let mut block =
             format!("NATS/1.0 204 EOB\r\nNats-Num-Pending: {pending}\r\nNats-Last-Sequence: {last}\r\n");
@@ -469,7 +465,7 @@ impl Batch {
             block.push_str(&format!("Nats-UpTo-Sequence: {up_to}\r\n"));
         }
         block.push_str("\r\n");
-        send(effects, reply, block.into(), Bytes::new());
+        send(effects, reply.clone(), block.into(), Bytes::new());
     }
 }
 
@@ -501,8 +497,10 @@ fn bytes_max(request: &MsgGet) -> u64 {
 }
 
 fn send_now(state: &ReplicatedState, effects: &mut Effects, mut get: Get) -> u64 {
-    let found = get::find(&*state.store, &mut Reader::blocking(), effects, &mut get.request);
-    send_one(state, effects, get, found)
+    match get::find(&*state.store, &mut Reader::blocking(), effects, &mut get.request) {
+        Poll::Ready(found) => send_one(state, effects, get, found),
+        Poll::Pending => unreachable!("a blocking reader neither waits nor pauses"),
+    }
 }
 
 /// Returns the size of the answer.

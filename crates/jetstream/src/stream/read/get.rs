@@ -1,5 +1,7 @@
 //! `STREAM.MSG.GET`: finds one message by sequence, time or subject.
 
+use std::task::{Poll, ready};
+
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::option_keys::ACCEPTED_LOSS;
@@ -9,7 +11,7 @@ use store::stream::{Error, Filter, Message, StreamStore};
 
 use crate::clock::{api_time, timestamp};
 use crate::effect::{Effects, Priority};
-use crate::reader::Reader;
+use crate::reader::{Reader, pending_if_cold};
 use crate::stream::state::ReplicatedState;
 
 /// A filter for one subject, which may have wildcards; `None` if it is invalid.
@@ -40,16 +42,16 @@ pub(super) fn find(
     reader: &mut Reader,
     effects: &mut Effects,
     request: &mut MsgGet,
-) -> Result<Option<Message>, Error> {
+) -> Poll<Result<Option<Message>, Error>> {
     if request.last_by_subj.is_empty() && !request.next_by_subj.is_empty() {
-        let Some(filter) = filter(&request.next_by_subj) else { return Ok(None) };
+        let Some(filter) = filter(&request.next_by_subj) else { return Poll::Ready(Ok(None)) };
         if let Some(time) = request.start_time {
-            request.seq = reader.sequence_at(store, effects, timestamp(time))?;
+            request.seq = ready!(pending_if_cold(reader.sequence_at(store, effects, timestamp(time))))?;
             request.start_time = None;
         }
         return reader.seek(store, effects, &filter, &mut request.seq, None);
     }
-    reader.read(store, effects, Priority::Foreground, |store| {
+    pending_if_cold(reader.read(store, effects, Priority::Foreground, |store| {
         if !request.last_by_subj.is_empty() {
             let Some(filter) = filter(&request.last_by_subj) else { return Ok(None) };
             let Some(last) = store.last(&filter, u64::MAX)? else { return Ok(None) };
@@ -60,7 +62,7 @@ pub(super) fn find(
             Some(time) => store.next(&Filter::All, store.sequence_at(timestamp(time))?),
             None => store.load(request.seq),
         }
-    })
+    }))
 }
 
 /// Fails if the message at `found` may be the last of `pattern` only because a later one was lost.

@@ -1,6 +1,7 @@
 //! The gets of one message that wait for the disk, or behind one that does. They are answered in order.
 
 use std::collections::VecDeque;
+use std::task::Poll;
 
 use api::jetstream::request::MsgGet;
 use budget::Queue;
@@ -85,8 +86,8 @@ impl ParkedGets {
         let (mut reader, size) = (Reader::default(), get.size());
         match self.is_empty().then(|| find(store, &mut reader, effects, &mut get.request)) {
             None => self.waiting.push_back(get, size, limits.queues()),
-            Some(Err(Error::Cold(_))) => self.reading.push_back((get, reader)),
-            Some(found) => return Some((get, found)),
+            Some(Poll::Pending) => self.reading.push_back((get, reader)),
+            Some(Poll::Ready(found)) => return Some((get, found)),
         }
         None
     }
@@ -95,10 +96,11 @@ impl ParkedGets {
     pub(super) fn poll(&mut self, store: &dyn StreamStore, effects: &mut Effects) -> Option<(Get, Found)> {
         let (mut get, mut reader) = self.pop()?;
         match (!reader.is_waiting()).then(|| find(store, &mut reader, effects, &mut get.request)) {
-            None | Some(Err(Error::Cold(_))) => self.reading.push_front((get, reader)),
-            Some(found) => return Some((get, found)),
+            None | Some(Poll::Pending) => self.reading.push_front((get, reader)),
+            Some(Poll::Ready(found)) => return Some((get, found)),
         }
         while self.reading.len() < READS_MAX
+            && !store.is_step_spent()
             && let Some(mut get) = self.waiting.pop_front()
         {
             let mut reader = Reader::default();

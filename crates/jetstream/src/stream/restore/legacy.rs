@@ -102,7 +102,8 @@ impl Restore {
         effects: &mut Effects,
     ) -> Result<(), RestoreError> {
         let config = (**self.stream.config()).clone();
-        self.stream.state.begin_step(u64::MAX);
-        Ok(self.stream.state.reconfigure(&mut Env { outside, effects }, config)?)
+        let env = &mut Env { outside, effects };
+        self.stream.state.reconfigure(env, config)?;
+        Ok(self.stream.state.finish_command(env)?)
     }
 }

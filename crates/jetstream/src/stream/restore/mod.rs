@@ -432,7 +432,6 @@ impl Restore {
                 }
             }
             if self.legacy.is_none() && !stream.state.rules.is_staged {
-                stream.state.begin_step(u64::MAX);
                 stream.state.enforce_limits(&mut Env { outside, effects }, subject)?;
             }
             stream.settle(outside);

@@ -71,10 +71,10 @@ pub(crate) enum ApplyError {
 }
 
 impl ReplicatedState {
-    /// Applies a command, or as much of it as the step's allowance permits.
+    /// Applies a command, or as much of it as the meter permits.
     #[inline]
     pub(crate) fn apply(&mut self, env: &mut Env<'_>, command: &Command<'_>) -> Result<Outcome, ApplyError> {
-        self.steps.begin_command();
+        self.steps.grant_free_removals();
         if !matches!(command, Command::Update { .. }) {
             self.history.note_content();
         }

@@ -182,7 +182,6 @@ impl ReplicatedState {
         }
         // Only a checkpoint without the item has sources to search for. Opening is not split into steps.
         let mut scan = SourceScan::new(&self.facts.config, &mut self.positions);
-        self.begin_step(u64::MAX);
         while scan.step(&*self.store, &mut self.positions, &mut self.steps)? == Progress::Paused {}
         if let Some(item) = Item::Baselines.find(items) {
             self.positions.add_baselines(

@@ -166,9 +166,9 @@ impl ReplicatedState {
         command: &[u8],
         removal: QueueRemoval,
     ) -> Result<Outcome, ApplyError> {
-        let allowance = self.steps.allowance;
+        let room = self.store.meter().room_for_items();
         if let Some(last) =
-            self.consumers.get(id).and_then(|consumer| consumer.committed().large_ack(command, allowance))
+            self.consumers.get(id).and_then(|consumer| consumer.committed().large_ack(command, room))
         {
             self.advance_in_steps(env, id, command.to_vec(), last, removal)?;
             return Ok(Outcome::ConsumerAdvanced);
@@ -192,7 +192,7 @@ impl ReplicatedState {
         removal: QueueRemoval,
     ) -> Result<(), StoreError> {
         self.in_steps(env, move |state, env| {
-            let count = state.steps.allowance;
+            let count = state.store.meter().room_for_items();
             let (consumers, mut ctx) = state.consumers_mut(env);
             let step =
                 consumers.call(&mut ctx, id, |consumer, ctx| consumer.apply_ack_step(ctx, last, count));

@@ -18,8 +18,7 @@ use subject::{Sublist, Visitor};
 
 use crate::command::{encode_consumer, encode_queue_consumer};
 use crate::consumer::{
-    Applied, Budget, CommandError, Consumer, Context, Handover, HandoverWriter, Leader, Loss, RemoveReason,
-    Update,
+    Applied, CommandError, Consumer, Context, Handover, HandoverWriter, Leader, Loss, RemoveReason, Update,
 };
 use crate::effect::Effect;
 use crate::limits::Limits;
@@ -577,8 +576,8 @@ impl Consumers {
         due
     }
 
-    /// Lets consumers deliver what they can within the budget. True if there is more to deliver.
-    pub(crate) fn deliver(&mut self, ctx: &mut Context<'_>, budget: &mut Budget) -> bool {
+    /// Lets consumers deliver until the meter is spent. True if there is more to deliver.
+    pub(crate) fn deliver(&mut self, ctx: &mut Context<'_>) -> bool {
         while let Some((id, _)) =
             self.reading.pop_front_if(|(_, read)| read.upgrade().is_none_or(|own| own.is_done()))
         {
@@ -591,7 +590,7 @@ impl Consumers {
         let mut turn: Vec<u64> = self.ready.range(self.cursor..).copied().collect();
         turn.extend(self.ready.range(..self.cursor));
         for id in turn {
-            if budget.is_spent() {
+            if ctx.store.is_step_spent() {
                 self.cursor = id;
                 break;
             }
@@ -599,14 +598,14 @@ impl Consumers {
             // A read that an earlier turn has begun may end during the call.
             let awaited = |slot: &Slot| slot.consumer.leader().and_then(Leader::awaited_read);
             let earlier = awaited(slot);
-            if !slot.consumer.deliver(ctx, budget) {
+            // One whose search or count has paused continues in the next turn.
+            if !slot.consumer.deliver(ctx) && !ctx.store.is_step_spent() {
                 self.ready.remove(&id);
             }
             if let Some(read) = awaited(slot).or(earlier).filter(|_| !slot.is_reading) {
                 slot.is_reading = true;
                 self.reading.push_back((id, read));
             }
-            budget.end_with_step(ctx.store);
             self.cursor = id + 1;
             self.touched.insert(id);
             self.arm(id);

@@ -42,7 +42,7 @@ struct HeldPrefix {
 pub(super) enum Removable {
     Found(u64),
     None,
-    /// The step's allowance is used up. The next search continues where this one ended.
+    /// The meter is spent. The next search continues where this one ended.
     Paused,
 }
 
@@ -131,7 +131,7 @@ impl DeadLetters {
                 return Ok(Removable::Found(next.sequence));
             }
             prefix.end = next.sequence;
-            if !steps.take() {
+            if !steps.take(store) {
                 return Ok(Removable::Paused);
             }
         }
@@ -224,7 +224,7 @@ mod tests {
         store
     }
 
-    /// Searches with an allowance of 10 per step. Returns the result and the number of steps.
+    /// Searches 10 messages per step. Returns the result and the number of steps.
     fn search(
         held: &mut DeadLetters,
         store: &MemoryStore,
@@ -233,7 +233,8 @@ mod tests {
     ) -> (Option<u64>, u32) {
         let (mut steps, mut count) = (Steps::default(), 0);
         loop {
-            (steps.allowance, count) = (10, count + 1);
+            store.meter().limit(10 * store::stream::Meter::ITEM);
+            count += 1;
             match held.first_removable(store, subject, first, &mut steps).unwrap() {
                 Removable::Found(sequence) => return (Some(sequence), count),
                 Removable::None => return (None, count),

@@ -91,7 +91,7 @@ mod tests {
     fn only_a_long_listing_is_kept_and_only_while_it_is_used() {
         let (store, mut limits, mut cache) = (MemoryStore::new(), Limits::default(), LastValues::default());
         for (step, is_kept) in [(2, false), (1, true)] {
-            limits.server.step_removals_max = step;
+            limits.server.turn_work = step * store::stream::Meter::ITEM;
             let mut listing = cache.take(&Filter::All);
             listing.complete(&store).unwrap();
             cache.keep(listing, &store, &limits);

@@ -1,6 +1,6 @@
 //! Deletes and purges messages, and keeps consumers, schedules and dead letters in step with the store.
 
-use store::stream::{Dropped, Error as StoreError, Filter, Matches, Removed, StreamStore};
+use store::stream::{Dropped, Error as StoreError, Filter, Matches, Meter, Removed, StreamStore};
 
 use super::removal_batch::RemovalBatch;
 use super::steps::Progress;
@@ -50,6 +50,7 @@ impl ReplicatedState {
         let (mut batch, mut done) = (RemovalBatch::new(reason), 0);
         while let Some(sequence) = found.sequences.get(done) {
             done += 1;
+            self.store.meter().spend(Meter::ITEM);
             if self
                 .remove_from_store(*sequence, false)?
                 .is_some_and(|removed| !batch.push(self, env, removed))
@@ -70,9 +71,6 @@ impl ReplicatedState {
         erase: bool,
     ) -> Result<Option<Removed>, StoreError> {
         let removed = self.store.remove(sequence, erase)?;
-        if self.store.is_step_spent() {
-            self.steps.spend(u64::MAX);
-        }
         Ok(removed.inspect(|removed| {
             self.recent_removals.note(sequence);
             self.last_values.removed(&*self.store, removed);
@@ -111,6 +109,7 @@ impl ReplicatedState {
         self.in_steps(env, move |state, env| {
             if let Some(from) = count_from {
                 let found = state.search_step(&filter, from, u64::MAX)?;
+                state.store.meter().spend(found.sequences.len() as u64);
                 (count_from, count) = (found.next, count + found.sequences.len() as u64);
             }
             if count_from.is_some() {
@@ -148,16 +147,17 @@ impl ReplicatedState {
 
     /// Removes the schedules and then the oldest messages up to a sequence, as far as one step allows.
     fn purge_step(&mut self, env: &mut Env<'_>, up_to: u64) -> Result<Progress, StoreError> {
-        if !self.schedules.purge(up_to, || self.steps.take()) {
+        if !self.schedules.purge(up_to, || self.steps.take(&*self.store)) {
             return Ok(Progress::Paused);
         }
         // Dead letters have to learn of each message.
-        let may_drop = self.steps.allowance > 0 && self.dead_letters.is_empty();
+        let may_drop = !self.store.is_step_spent() && self.dead_letters.is_empty();
         let last = match if may_drop { self.store.drop_blocks(up_to)? } else { Dropped::NotBefore(up_to) } {
             Dropped::UpTo(last) => Some(last),
             Dropped::Pending => None,
             Dropped::NotBefore(end) => {
                 let found = self.search_step(&Filter::All, 0, end)?;
+                self.store.meter().spend(found.sequences.len() as u64 * Meter::ITEM);
                 found.next.map_or(Some(end), |_| found.sequences.last().copied())
             }
         };
@@ -165,7 +165,6 @@ impl ReplicatedState {
         if last == Some(up_to) {
             return Ok(Progress::Done);
         }
-        self.steps.spend(u64::MAX);
         Ok(Progress::Paused)
     }
 

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
 use api::jetstream::stream::{Discard, Retention};
-use store::stream::{Error as StoreError, Filter};
+use store::stream::{Error as StoreError, Filter, Meter};
 
 use super::dead_letters::Removable;
 use super::removal_batch::RemovalBatch;
@@ -78,7 +78,7 @@ impl ReplicatedState {
                 Removable::None => break,
                 Removable::Paused => return Ok(Progress::Paused),
             };
-            if !self.steps.take() {
+            if !self.steps.take(&*self.store) {
                 return Ok(Progress::Paused);
             }
             // An unreadable message is not found, and trying again would not end. Another round would search for the next
@@ -117,14 +117,12 @@ impl ReplicatedState {
                 Removable::None => break Progress::Done,
                 Removable::Paused => break Progress::Paused,
             };
-            if !self.steps.take() {
+            if !self.steps.take(&*self.store) {
                 break Progress::Paused;
             }
             // An unreadable message is not found, and trying again would not end.
             let Some(removed) = self.remove_from_store(first, false)? else { break Progress::Done };
-            if !batch.push(self, env, removed) {
-                self.steps.spend(u64::MAX);
-            }
+            batch.push(self, env, removed);
         };
         batch.flush(self, env);
         Ok(progress)
@@ -180,7 +178,7 @@ impl ReplicatedState {
                 let stored = state.store.state();
                 let first = (*range.start()).max(stored.first_sequence).max(from);
                 for sequence in first..=(*range.end()).min(stored.last_sequence) {
-                    if !state.steps.take() {
+                    if !state.steps.take(&*state.store) {
                         from = sequence;
                         return Ok(Progress::Paused);
                     }
@@ -230,6 +228,7 @@ impl ReplicatedState {
         let (mut from, last) = range.into_inner();
         self.in_steps(env, move |state, env| {
             let found = state.search_step(&filter, from, last)?;
+            state.store.meter().spend(found.sequences.len() as u64 * Meter::ITEM);
             for sequence in found.sequences {
                 let subject = state.store.subject_of(sequence)?;
                 if subject.is_some_and(|subject| is_done(state, sequence, &subject)) {
@@ -258,9 +257,6 @@ impl ReplicatedState {
         let (mut sequences, mut subjects) = (sequences.into_iter(), VecDeque::new());
         self.in_steps(env, move |state, env| {
             while sequences.len() > 0 || !subjects.is_empty() {
-                if state.steps.allowance == 0 {
-                    return Ok(Progress::Paused);
-                }
                 if let Some(sequence) = sequences.next() {
                     subjects.extend(state.dead_letters.release(id, sequence));
                 } else if let Some(subject) = subjects.front() {
@@ -269,7 +265,9 @@ impl ReplicatedState {
                     }
                     subjects.pop_front();
                 }
-                state.steps.spend(1);
+                if !state.steps.take(&*state.store) {
+                    return Ok(Progress::Paused);
+                }
             }
             Ok(Progress::Done)
         })

@@ -149,13 +149,7 @@ impl ReplicatedState {
         env: &mut Env<'_>,
         change: impl FnOnce(&mut Self, &mut Env<'_>) -> Result<(), ApplyError>,
     ) -> Result<(), ApplyError> {
-        let allowance = env.outside.limits().server.step_removals_max.max(1);
-        self.begin_step(allowance);
         change(self, env)?;
-        while self.is_paused() {
-            self.begin_step(allowance);
-            self.resume(env)?;
-        }
-        Ok(())
+        Ok(self.finish_command(env)?)
     }
 }

@@ -13,11 +13,11 @@ use crate::source::mark::{self, Mark, Positions};
 
 /// Sequences that one index search covers.
 const WINDOW: u64 = 1024;
-/// The cost of an index search, in removals.
-const SEARCH_COST: u64 = 128;
-/// Bytes of messages that are read for the cost of one removal. A step then reads about 512 KiB, usually from disk,
+/// The cost of an index search, in the unit of the meter.
+const SEARCH_COST: u64 = 512;
+/// Bytes of messages that are read in that unit. A step then reads about 512 KiB, usually from disk,
 /// and another stream's publish needs several turns of the shard.
-const BYTES_PER_REMOVAL: u64 = 64;
+const BYTES_PER_UNIT: u64 = 16;
 
 /// A search for the positions of new sources. The store must not change until it is done.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl SourceScan {
         Self { filter: union(&missing), missing, candidates: Vec::new(), up_to: u64::MAX }
     }
 
-    /// Continues as far as the allowance reaches, and records the positions that it finds.
+    /// Continues as far as the meter allows, and records the positions that it finds.
     pub(super) fn step(
         &mut self,
         store: &dyn StreamStore,
@@ -54,14 +54,14 @@ impl SourceScan {
         steps: &mut Steps,
     ) -> Result<Progress, StoreError> {
         while !self.missing.is_empty() {
-            if !steps.take() {
+            if !steps.take(store) {
                 return Ok(Progress::Paused);
             }
             if let Some(sequence) = self.candidates.pop() {
-                steps.spend(self.examine(store, positions, sequence)? / BYTES_PER_REMOVAL);
+                store.meter().spend(self.examine(store, positions, sequence)? / BYTES_PER_UNIT);
             } else if let Some(last) = store.last(&Filter::All, self.up_to)? {
                 self.search_window(store, last)?;
-                steps.spend(SEARCH_COST);
+                store.meter().spend(SEARCH_COST);
             } else {
                 break;
             }

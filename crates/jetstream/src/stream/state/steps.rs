@@ -1,6 +1,6 @@
 //! Splits commands whose work grows with the stream into steps, so that other streams are served in between.
 //!
-//! A step has an allowance, counted in removed messages, which also ends with a step of the store. A command that exceeds it is *paused*, and its remaining
+//! A command that has spent the stream's meter is *paused*, and its remaining
 //! tasks run in later steps. The log does not record steps and each replica continues at its own pace, so the
 //! result must not depend on where the pauses fall.
 //!
@@ -10,19 +10,20 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-use store::stream::{Error as StoreError, Filter, Matches, StreamStore};
+use store::stream::{Error as StoreError, Filter, Matches, Meter, StreamStore};
 
 use super::{Env, ReplicatedState};
 
-/// Each command adds this to the allowance, so that publishes to a full stream never use it up.
-const REMOVALS_PER_COMMAND: u64 = 2;
+/// The removals that each command, and each of its steps, makes whatever the meter says. A publish to a full stream
+/// therefore never pauses halfway.
+const FREE_REMOVALS: u8 = 2;
 
 /// How far a task got in one step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
 pub(super) enum Progress {
     Done,
-    /// The allowance is used up.
+    /// The meter is spent.
     Paused,
 }
 
@@ -38,33 +39,36 @@ impl Progress {
 /// A part of a command. It is called once per step until it is done.
 type Task = Box<dyn FnMut(&mut ReplicatedState, &mut Env<'_>) -> Result<Progress, StoreError> + Send>;
 
-/// The allowance of the current step and the remaining tasks of a paused command.
+/// The remaining tasks of a paused command.
 #[derive(Default)]
 pub(super) struct Steps {
     tasks: VecDeque<Task>,
-    pub(super) allowance: u64,
+    free_removals: u8,
 }
 
 impl fmt::Debug for Steps {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Steps({} tasks, allowance {})", self.tasks.len(), self.allowance)
+        write!(f, "Steps({} tasks)", self.tasks.len())
     }
 }
 
 impl Steps {
     #[inline]
-    pub(super) fn begin_command(&mut self) {
-        self.allowance = self.allowance.saturating_add(REMOVALS_PER_COMMAND);
+    pub(super) fn grant_free_removals(&mut self) {
+        self.free_removals = FREE_REMOVALS;
     }
 
     /// Accounts for one removal. Returns false if it has to wait for the next step.
     #[inline]
-    pub(super) fn take(&mut self) -> bool {
-        self.allowance.checked_sub(1).map(|rest| self.allowance = rest).is_some()
-    }
-
-    pub(super) fn spend(&mut self, removals: u64) {
-        self.allowance = self.allowance.saturating_sub(removals);
+    pub(super) fn take(&mut self, store: &dyn StreamStore) -> bool {
+        if self.free_removals > 0 {
+            self.free_removals -= 1;
+        } else if store.is_step_spent() {
+            return false;
+        } else {
+            store.meter().spend(Meter::ITEM);
+        }
+        true
     }
 
     /// Leaves a task to later steps.
@@ -83,18 +87,14 @@ impl ReplicatedState {
         !self.steps.tasks.is_empty()
     }
 
-    /// Starts a step that may remove this many messages.
-    pub(crate) fn begin_step(&mut self, allowance: u64) {
-        self.steps.allowance = allowance;
-    }
-
     /// Ends the step between two commands.
     pub(crate) fn pause(&mut self) {
         self.steps.push(|_, _| Ok(Progress::Done));
     }
 
-    /// Continues the paused command as far as the allowance reaches.
+    /// Continues the paused command as far as the meter allows.
     pub(crate) fn resume(&mut self, env: &mut Env<'_>) -> Result<(), StoreError> {
+        self.steps.grant_free_removals();
         // Tasks that a task adds run before the later ones.
         let mut later = std::mem::take(&mut self.steps.tasks);
         while !self.is_paused()
@@ -105,6 +105,14 @@ impl ReplicatedState {
             }
         }
         self.steps.tasks.append(&mut later);
+        Ok(())
+    }
+
+    /// Takes all remaining steps of the paused command.
+    pub(crate) fn finish_command(&mut self, env: &mut Env<'_>) -> Result<(), StoreError> {
+        while self.is_paused() {
+            self.resume(env)?;
+        }
         Ok(())
     }
 
@@ -131,13 +139,13 @@ impl ReplicatedState {
         &mut self,
         env: &mut Env<'_>,
         search: S,
-        step: fn(&mut S, &dyn StreamStore, &mut u64) -> Result<bool, StoreError>,
+        step: fn(&mut S, &dyn StreamStore) -> Result<bool, StoreError>,
         finish: impl FnOnce(&mut Self, &mut Env<'_>, S) -> Result<(), StoreError> + Send + 'static,
     ) -> Result<(), StoreError> {
         let mut unfinished = Some((search, finish));
         self.in_steps(env, move |state, env| {
             let Some((mut search, finish)) = unfinished.take() else { return Ok(Progress::Done) };
-            if step(&mut search, &*state.store, &mut state.steps.allowance)? {
+            if step(&mut search, &*state.store)? {
                 return finish(state, env, search).map(|()| Progress::Done);
             }
             unfinished = Some((search, finish));
@@ -157,14 +165,8 @@ impl ReplicatedState {
         })
     }
 
-    /// Searches `from..=to` as far as the allowance reaches, and spends it.
-    pub(super) fn search_step(&mut self, filter: &Filter, from: u64, to: u64) -> Result<Matches, StoreError> {
-        if self.steps.allowance == 0 {
-            return Ok(Matches { sequences: Vec::new(), next: Some(from) });
-        }
-        let max = usize::try_from(self.steps.allowance).unwrap_or(usize::MAX);
-        let found = self.store.search(filter, from..=to, max)?;
-        self.steps.spend(if found.next.is_some() { u64::MAX } else { found.sequences.len() as u64 });
-        Ok(found)
+    /// Finds as many messages in `from..=to` as the meter has room for. The caller charges its work on them.
+    pub(super) fn search_step(&self, filter: &Filter, from: u64, to: u64) -> Result<Matches, StoreError> {
+        self.store.search(filter, from..=to, self.store.meter().room_for_items() as usize)
     }
 }

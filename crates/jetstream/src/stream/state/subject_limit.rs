@@ -3,7 +3,7 @@
 //! Trimming one subject after another costs a few page reads for each removal. If many messages have to go, that is a multiple of
 //! the stream's size, so one pass in sequence order removes them instead. Both ways remove the same messages.
 
-use store::stream::{Error as StoreError, Filter, StreamStore};
+use store::stream::{Error as StoreError, Filter, Meter, StreamStore};
 
 use super::removal_batch::RemovalBatch;
 use super::steps::Progress;
@@ -42,7 +42,7 @@ impl ReplicatedState {
     ) -> Result<Progress, StoreError> {
         let mut batch = RemovalBatch::new(self.displacement_reason());
         let progress = loop {
-            if !self.steps.take() {
+            if !self.steps.take(&*self.store) {
                 break Progress::Paused;
             }
             if let Some(sequence) = pass.found.next() {
@@ -59,9 +59,6 @@ impl ReplicatedState {
                 let found = self.store.search(&Filter::All, from..=u64::MAX, SEARCH_MAX)?;
                 *pass = Pass { found: found.sequences.into_iter(), next: found.next };
             }
-            if self.store.is_step_spent() {
-                self.steps.spend(u64::MAX);
-            }
         };
         batch.flush(self, env);
         Ok(progress)
@@ -76,7 +73,7 @@ impl ReplicatedState {
     ) -> Result<Progress, StoreError> {
         let (mut full, mut next) = (Vec::<Box<[u8]>>::new(), None);
         let (work_max, mut work, mut read) =
-            (self.steps.allowance.saturating_mul(SUBJECTS_PER_REMOVAL), 0, 0);
+            (self.store.meter().room_for_items() * SUBJECTS_PER_REMOVAL, 0, 0);
         self.store.for_each_count(start, &mut |subject, messages| {
             if work >= work_max {
                 next = Some(subject.into());
@@ -94,7 +91,7 @@ impl ReplicatedState {
                 break;
             }
         }
-        self.steps.spend(read / SUBJECTS_PER_REMOVAL);
+        self.store.meter().spend(read / SUBJECTS_PER_REMOVAL * Meter::ITEM);
         Ok(Progress::advance(start, next))
     }
 }
@@ -116,10 +113,10 @@ struct Excess {
 }
 
 impl Excess {
-    /// Counts as far as the allowance reaches. Returns whether it is complete.
+    /// Counts as far as the meter allows. Returns whether it is complete.
     #[expect(clippy::unnecessary_wraps, reason = "the signature of a search")]
-    fn count(&mut self, store: &dyn StreamStore, allowance: &mut u64) -> Result<bool, StoreError> {
-        let (read_max, mut read, mut next) = (allowance.saturating_mul(SUBJECTS_PER_REMOVAL), 0, None);
+    fn count(&mut self, store: &dyn StreamStore) -> Result<bool, StoreError> {
+        let (read_max, mut read, mut next) = (store.meter().room_for_items() * SUBJECTS_PER_REMOVAL, 0, None);
         store.for_each_count(&self.start, &mut |subject, messages| {
             if read == read_max {
                 next = Some(subject.into());
@@ -129,7 +126,7 @@ impl Excess {
             self.messages += messages.saturating_sub(self.max);
             true
         });
-        *allowance -= read / SUBJECTS_PER_REMOVAL;
+        store.meter().spend(read / SUBJECTS_PER_REMOVAL * Meter::ITEM);
         Ok(Progress::advance(&mut self.start, next) == Progress::Done)
     }
 }

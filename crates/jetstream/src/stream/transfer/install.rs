@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
-use store::stream::{Damage, Dropped, Error as StoreError, Filter, Items, MemoryStore, Recovered};
+use store::stream::{Damage, Dropped, Error as StoreError, Filter, Items, MemoryStore, Meter, Recovered};
 
 use super::wire::{self, Chunk, Header, Kind};
 use super::{InstallError, Malformed, Transfer};
@@ -46,8 +46,6 @@ pub(super) struct Receiving {
     gap_cursor: Option<u64>,
     /// The erased messages that no gap has reached yet. `None` if any removed message may have been erased.
     erased: Option<BTreeSet<u64>>,
-    /// Removals left in this step.
-    allowance: u64,
     /// Number of live messages so far that this replica should already hold.
     expected: u64,
     items: BTreeMap<Box<str>, Vec<u8>>,
@@ -105,7 +103,9 @@ impl<'a> Installer<'a> {
         if self.stream.failure().is_some() {
             return Err(StoreError::Failed { reason: "the stream has failed".to_owned() }.into());
         }
+        self.stream.store().meter().limit(self.outside.limits().server.turn_work);
         let installed = self.install_chunk(&chunk);
+        self.stream.store().meter().limit(u64::MAX);
         if let Err(InstallError::Store(error)) = &installed {
             self.stream.fail(self.effects, error);
         }
@@ -122,7 +122,6 @@ impl<'a> Installer<'a> {
             current.ok_or(InstallError::OutOfOrder)?
         };
         self.stream.state.checkpoints.mark(Unsaved::Entries);
-        receiving.allowance = self.outside.limits().server.step_removals_max.max(1);
         let installed = match chunk.kind {
             Kind::Header => Installed::Chunk,
             Kind::Ranges if chunk.body.is_empty() => self.end_ranges(&mut receiving)?,
@@ -173,7 +172,6 @@ impl<'a> Installer<'a> {
             offset: 0,
             gap_cursor: None,
             erased,
-            allowance: 0,
             expected: 0,
             items,
             items_bytes: 0,
@@ -203,12 +201,12 @@ impl<'a> Installer<'a> {
         while let Some(erased) = &mut receiving.erased
             && let Some(&sequence) = erased.first().filter(|first| **first <= up_to)
         {
-            if receiving.allowance == 0 {
+            if store.is_step_spent() {
                 return Ok(false);
             }
             erased.remove(&sequence);
             if sequence > receiving.reconciled && store.remove(sequence, true)?.is_some() {
-                receiving.allowance -= 1;
+                store.meter().spend(Meter::ITEM);
             }
         }
         if receiving.reconciled == 0 && !erase {
@@ -219,29 +217,30 @@ impl<'a> Installer<'a> {
             && let Some(sequence) = store.last(&Filter::All, up_to)?
             && sequence > receiving.reconciled
         {
-            if receiving.allowance == 0 {
-                receiving.gap_cursor = Some(sequence);
+            store.remove(sequence, erase)?;
+            store.meter().spend(Meter::ITEM);
+            up_to = sequence - 1;
+            if store.is_step_spent() {
+                receiving.gap_cursor = Some(up_to);
                 return Ok(false);
             }
-            store.remove(sequence, erase)?;
-            (up_to, receiving.allowance) = (sequence - 1, receiving.allowance - 1);
         }
         Ok(true)
     }
 
     /// Like [`Self::remove_gap`], for the gap before the first live range. It drops whole blocks if it can.
     fn remove_oldest(&mut self, receiving: &mut Receiving, up_to: u64) -> Result<bool, StoreError> {
-        let (store, max) =
-            (&mut self.stream.state.store, usize::try_from(receiving.allowance).unwrap_or(usize::MAX));
-        if max == 0 {
+        let store = &mut self.stream.state.store;
+        if store.is_step_spent() {
             return Ok(false);
         }
         let last = match store.drop_blocks(up_to)? {
             Dropped::UpTo(last) => last,
             Dropped::Pending => return Ok(false),
             Dropped::NotBefore(end) => {
+                let max = store.meter().room_for_items() as usize;
                 let found = store.search(&Filter::All, receiving.gap_cursor.unwrap_or(0)..=end, max)?;
-                receiving.allowance = receiving.allowance.saturating_sub(found.sequences.len() as u64);
+                store.meter().spend(found.sequences.len() as u64 * Meter::ITEM);
                 found.next.map_or(end, |next| end.min(next.saturating_sub(1)))
             }
         };

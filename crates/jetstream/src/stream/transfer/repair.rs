@@ -4,6 +4,7 @@
 //! already removed a message, the damage ends when this replica applies that removal.
 
 use std::ops::RangeInclusive;
+use std::task::Poll;
 
 use bytes::Bytes;
 use store::stream::{Damage, Error as StoreError};
@@ -11,6 +12,7 @@ use store::stream::{Damage, Error as StoreError};
 use super::wire::{self, Chunk, Kind};
 use super::{ExportError, InstallError};
 use crate::effect::{Effects, Priority};
+use crate::outside::Outside;
 use crate::reader::Reader;
 use crate::stream::Stream;
 use crate::stream::state::Unsaved;
@@ -47,10 +49,16 @@ impl ScrubCursor {
     }
 
     /// Verifies the next part of the files, until it has spent the budget of bytes or has to wait for the disk. Returns
-    /// true when a pass is finished.
-    pub fn advance(&mut self, stream: &mut Stream, effects: &mut Effects, budget: &mut usize) -> bool {
+    /// true when a pass is finished, and is pending if it has done a turn's work.
+    pub fn advance(
+        &mut self,
+        stream: &mut Stream,
+        outside: &dyn Outside,
+        effects: &mut Effects,
+        budget: &mut usize,
+    ) -> Poll<bool> {
         if self.is_waiting() {
-            return false;
+            return Poll::Ready(false);
         }
         let (Self { sequence, end, reader }, before) = (self, *budget);
         if *sequence > *end.get_or_insert_with(|| stream.state().last_sequence) {
@@ -59,15 +67,18 @@ impl ScrubCursor {
         }
         // A copy that is being sent to a new replica has to give up its damaged messages, since each would end the transfer.
         let only_reports = !stream.state.facts.replicated;
+        stream.store().meter().limit(outside.limits().server.turn_work);
         let result = reader.read(&mut *stream.state.store, effects, Priority::Background, |store| {
             store.scrub(sequence, budget, only_reports)
         });
+        let is_spent = stream.store().is_step_spent();
+        stream.store().meter().limit(u64::MAX);
         if *budget < before {
             reader.note_progress();
         }
         let is_done = result.unwrap_or(false);
         end.take_if(|_| is_done);
-        is_done
+        if is_spent && !is_done && !reader.is_waiting() { Poll::Pending } else { Poll::Ready(is_done) }
     }
 }
 

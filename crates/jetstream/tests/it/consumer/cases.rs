@@ -5,8 +5,9 @@ use std::time::Duration;
 use api::duration::Nanos;
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use api::jetstream::stream::Retention;
-use jetstream::consumer::{Budget, Consumer, Leader, RemoveReason, StateError};
+use jetstream::consumer::{Consumer, Leader, RemoveReason, StateError};
 use jetstream::effect::Effect;
+use store::stream::Meter;
 
 use crate::consumer::harness::{Entry, Harness, Replica, World};
 
@@ -108,14 +109,14 @@ fn an_uncommitted_ack_in_a_released_checkpoint_is_proposed_again() {
 #[test]
 fn budget_bounds_a_turn_and_says_that_more_is_left() {
     let mut harness = filled(&explicit(), 10);
-    harness.budget = Budget { messages: 4, bytes: u64::MAX };
+    harness.budget = 4 * Meter::cost_of_message(0);
     harness.pull("in", "10");
     assert!(harness.turn());
     assert_eq!(harness.deliveries().len(), 4);
     assert!(harness.turn());
     assert!(!harness.turn());
     assert_eq!(harness.deliveries().len(), 6);
-    harness.budget = Budget { messages: 100, bytes: 1 };
+    harness.budget = 1;
     assert!(!harness.turn());
 }
 
@@ -136,7 +137,7 @@ fn a_new_leader_indexes_the_keys_of_held_messages_within_the_budget_of_each_turn
         assert_eq!(harness.deliveries().len(), 1);
         harness.with(|consumer, ctx| consumer.step_down(ctx));
         harness.with(|consumer, ctx| consumer.lead(ctx));
-        harness.budget = Budget { messages: BUDGET as u32, bytes: u64::MAX };
+        harness.budget = BUDGET * Meter::cost_of_message(0);
         harness.pull("next", "2");
         let full_turns = std::iter::repeat_with(|| harness.turn()).take_while(|has_more| *has_more).count();
         assert_eq!(full_turns as u64, messages / BUDGET, "{ordering_key}");

@@ -9,14 +9,14 @@ use api::jetstream::consumer::ConsumerConfig;
 use api::jetstream::stream::{Retention, StreamConfig};
 use bytes::{Bytes, BytesMut};
 use jetstream::consumer::{
-    AckSubject, Acknowledgement, Applied, Budget, Consumer, Context, Leader, RemoveReason, Start,
+    AckSubject, Acknowledgement, Applied, Consumer, Context, Leader, RemoveReason, Start,
 };
 use jetstream::effect::{Deliver, Effect, Effects};
 use jetstream::facts::{Identity, StreamFacts};
 use jetstream::limits::Limits;
 use jetstream::outside::Outside;
 use store::Timestamp;
-use store::stream::{Append, Expiry, MemoryStore, StreamStore};
+use store::stream::{Append, Expiry, MemoryStore, Meter, StreamStore};
 
 /// The time at which tests begin.
 pub(crate) const START: i64 = 1_000_000_000_000;
@@ -115,7 +115,7 @@ impl Replica {
             change(&mut store, entry);
         }
         let mut start = Start::new(&store, config).unwrap();
-        while !start.step(&store, &mut { STEP }).unwrap() {}
+        while !in_step(&store, STEP, |store| start.step(store)).unwrap() {}
         let consumer = Consumer::started("c".into(), Arc::new(config.clone()), Timestamp(START), &start);
         let effects = Effects::default();
         Self { store, facts, consumer, effects, applied: log.len(), acked: BTreeSet::new() }
@@ -166,12 +166,12 @@ impl Replica {
             }
             Entry::Update(config) => {
                 let mut update = self.consumer.begin_update(config.clone());
-                while !update.step(&self.store, &mut { STEP }).unwrap() {}
+                while !in_step(&self.store, STEP, |store| update.step(store)).unwrap() {}
                 self.with(world, |consumer, ctx| consumer.finish_update(ctx, update));
             }
             Entry::Reset(sequence) => {
                 let mut start = self.consumer.begin_reset(&self.store, *sequence).unwrap();
-                while !start.step(&self.store, &mut { STEP }).unwrap() {}
+                while !in_step(&self.store, STEP, |store| start.step(store)).unwrap() {}
                 self.with(world, |consumer, ctx| consumer.finish_reset(ctx, start));
             }
             Entry::Command(command) => {
@@ -231,7 +231,8 @@ pub(crate) struct Harness {
     pub(crate) replica: Replica,
     pub(crate) log: Vec<Entry>,
     pub(crate) retention: Retention,
-    pub(crate) budget: Budget,
+    /// The work of a turn.
+    pub(crate) budget: u64,
 }
 
 impl Harness {
@@ -239,7 +240,7 @@ impl Harness {
         let mut world = World::new(seed);
         let mut replica = Replica::new(retention, config, &log);
         replica.with(&mut world, |consumer, ctx| consumer.lead(ctx));
-        let budget = Budget { messages: 1_000_000, bytes: u64::MAX };
+        let budget = u64::MAX;
         Self { world, replica, log, retention, budget }
     }
 
@@ -258,8 +259,13 @@ impl Harness {
 
     /// Ends a turn with deliveries and one command. Returns true if more can be delivered.
     pub(crate) fn turn(&mut self) -> bool {
-        let mut budget = self.budget;
-        let more = self.with(|consumer, ctx| consumer.deliver(ctx, &mut budget));
+        let budget = self.budget;
+        let more = self.with(|consumer, ctx| {
+            ctx.store.meter().limit(budget);
+            let more = consumer.deliver(ctx);
+            ctx.store.meter().limit(u64::MAX);
+            more
+        });
         let mut command = BytesMut::new();
         if self.replica.consumer.on_leader(|leader| leader.take_command(&mut command)) {
             self.log.push(Entry::Command(command.freeze()));
@@ -338,4 +344,12 @@ impl Harness {
         };
         self.effects().into_iter().filter_map(delivered).collect()
     }
+}
+
+/// Runs `work` with a meter that has room for so many items.
+pub(crate) fn in_step<T>(store: &dyn StreamStore, items: u64, work: impl FnOnce(&dyn StreamStore) -> T) -> T {
+    store.meter().limit(items.saturating_mul(Meter::ITEM));
+    let result = work(store);
+    store.meter().limit(u64::MAX);
+    result
 }

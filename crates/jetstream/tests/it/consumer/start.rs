@@ -9,7 +9,7 @@ use jetstream::outside::Outside;
 use store::Timestamp;
 use store::stream::{Filter, StreamStore};
 
-use crate::consumer::harness::{Entry, Harness, Replica, START, World};
+use crate::consumer::harness::{Entry, Harness, Replica, START, World, in_step};
 
 const MESSAGES: u64 = 600;
 
@@ -42,8 +42,8 @@ fn bucket(config: &ConsumerConfig) -> Harness {
 }
 
 /// Takes all steps and returns their number.
-fn search(start: &mut Start, store: &dyn StreamStore, allowance: u64) -> u64 {
-    (1..10_000).find(|_| start.step(store, &mut { allowance }).unwrap()).unwrap()
+fn search(start: &mut Start, store: &dyn StreamStore, items: u64) -> u64 {
+    (1..10_000).find(|_| in_step(store, items, |store| start.step(store)).unwrap()).unwrap()
 }
 
 fn delivered(harness: &mut Harness) -> Vec<u64> {
@@ -106,7 +106,7 @@ fn a_new_filter_is_applied_to_the_undelivered_messages_in_steps() {
     let mut expected = store.last_per_subject(&Filter::one("b.>"), MESSAGES, usize::MAX).unwrap().unwrap();
     expected.retain(|sequence| *sequence > consumer.delivered().stream);
     let mut update = consumer.begin_update(watcher(&["b.>"]).into());
-    let steps = (1..1_000).find(|_| update.step(store, &mut 10).unwrap());
+    let steps = (1..1_000).find(|_| in_step(store, 10, |store| update.step(store)).unwrap());
     assert_eq!(steps, Some(store.state().subjects.div_ceil(10)));
     harness.with(|consumer, ctx| consumer.finish_update(ctx, update));
     assert_eq!(delivered(&mut harness), expected);

@@ -14,6 +14,7 @@ use jetstream::facts::Identity;
 use jetstream::limits::{AccountLimits, Limits, TierLimits};
 use jetstream::snapshot::archive::MAGIC;
 use jetstream::snapshot::{Entry, Packer};
+use jetstream::stream::Input;
 use jetstream::stream::backup::Image;
 use jetstream::stream::restore::{Restore, RestoreError};
 use jetstream::{Outside, Publish, Stream};
@@ -189,14 +190,14 @@ fn backup_during_delete(erase: bool) -> (u64, u64) {
     let mut effects = Effects::default();
     stream.lead(&mut world, &mut effects);
     let request = jetstream::Request::DeleteMessage { sequence: 7, erase };
-    stream.handle_request(&mut world, &mut effects, jetstream::Token::Reply(1), request);
+    stream.step(&mut world, &mut effects, Input::Request(jetstream::Token::Reply(1), request));
     let publish = Publish {
         subject: Bytes::from_static(b"r.9"),
         reply: None,
         headers: Bytes::new(),
         payload: Bytes::from_static(b"later"),
     };
-    stream.handle_publish(&mut world, &mut effects, publish);
+    stream.step(&mut world, &mut effects, Input::Publish(publish));
     let proposal = effects.proposal.split().freeze();
     stream.apply(&mut world, &mut effects, 1, &proposal);
     assert_eq!(stream.state().last_sequence, 13);
@@ -217,7 +218,7 @@ fn ids_of_restored_messages_are_known() {
         headers: Bytes::from_static(b"NATS/1.0\r\nNats-Msg-Id: id-12\r\n\r\n"),
         payload: Bytes::new(),
     };
-    stream.handle_publish(&mut world, &mut effects, publish);
+    stream.step(&mut world, &mut effects, Input::Publish(publish));
     let answer = format!("{:?}", effects.queue);
     assert!(effects.proposal.is_empty() && answer.contains("duplicate"), "{answer}");
 }

@@ -5,6 +5,7 @@ use api::jetstream::stream::{Retention, SEQUENCE_MAX, StreamConfig};
 use bytes::Bytes;
 use jetstream::effect::{Effect, Effects};
 use jetstream::snapshot::Entry;
+use jetstream::stream::Input;
 use jetstream::stream::backup::Image;
 use jetstream::{Publish, Request, Stream, Token};
 use serde_json::json;
@@ -40,12 +41,12 @@ impl Original {
     fn publish(&mut self, subject: &str, headers: &str, payload: &str) {
         let Entry { name: subject, headers, payload, .. } = message(0, subject, headers, payload);
         let publish = Publish { subject, reply: None, headers, payload };
-        self.stream.handle_publish(&mut self.world, &mut self.effects, publish);
+        self.stream.step(&mut self.world, &mut self.effects, Input::Publish(publish));
         self.commit();
     }
 
     fn request(&mut self, request: Request) {
-        self.stream.handle_request(&mut self.world, &mut self.effects, Token::Reply(1), request);
+        self.stream.step(&mut self.world, &mut self.effects, Input::Request(Token::Reply(1), request));
         self.commit();
     }
 

@@ -6,7 +6,6 @@ use api::jetstream::consumer::ConsumerAction;
 use api::jetstream::request::CreateConsumerRequest;
 use api::jetstream::stream::{StreamConfig, StreamInfo, StreamSourceInfo};
 use bytes::Bytes;
-use jetstream::consumer::Budget;
 use jetstream::effect::{Deliver, Effect, Effects, Send};
 use jetstream::facts::Identity;
 use jetstream::limits::Limits;
@@ -15,7 +14,7 @@ use jetstream::snapshot::{Entry, Packer};
 use jetstream::source::{Sourced, identity};
 use jetstream::stream::backup::Image;
 use jetstream::stream::restore::Restore;
-use jetstream::stream::{Incoming, Publish};
+use jetstream::stream::{Incoming, Input, Publish};
 use jetstream::{Outside, Request, Response, Stream, Token};
 use store::Timestamp;
 use store::stream::{Filter, MemoryStore, Message, Recovered};
@@ -261,7 +260,9 @@ impl Network {
     pub(crate) fn request(&mut self, name: &str, request: Request) {
         self.next_token += 1;
         let token = Token::Reply(self.next_token);
-        self.with(name, |stream, outside, effects| stream.handle_request(outside, effects, token, request));
+        self.with(name, |stream, outside, effects| {
+            stream.step(outside, effects, Input::Request(token, request))
+        });
         self.settle();
     }
 
@@ -272,7 +273,7 @@ impl Network {
             headers: block(headers),
             payload: Bytes::copy_from_slice(payload.as_bytes()),
         };
-        self.with(stream, |stream, outside, effects| stream.handle_publish(outside, effects, publish));
+        self.with(stream, |stream, outside, effects| stream.step(outside, effects, Input::Publish(publish)));
         self.settle();
     }
 
@@ -343,8 +344,7 @@ impl Network {
 
     /// One turn of one stream. True if something happened.
     fn turn(&mut self, name: &str) -> bool {
-        let mut budget = Budget { messages: 16, bytes: 1 << 20 };
-        let more = self.with(name, |stream, outside, effects| stream.turn(outside, effects, &mut budget));
+        let more = self.with(name, |stream, outside, effects| stream.poll(outside, effects, true));
         let mut worked = more.unwrap_or(false);
         let hold = self.held.contains(name);
         let world = &mut self.world;
@@ -416,7 +416,7 @@ impl Network {
         for subject in before.symmetric_difference(&now) {
             for name in self.names() {
                 self.with(&name, |stream, outside, effects| {
-                    stream.handle_interest(outside, effects, subject);
+                    stream.step(outside, effects, Input::Interest(subject));
                 });
             }
         }
@@ -448,7 +448,7 @@ impl Network {
                 let answer =
                     Incoming { subject: &wire.to, reply: None, headers: &wire.headers, payload: b"" };
                 self.with(stream, |stream, outside, effects| {
-                    stream.handle_flow_control(outside, effects, answer);
+                    stream.step(outside, effects, Input::FlowControl(answer));
                 });
             }
             _ => {
@@ -462,7 +462,7 @@ impl Network {
                     let Wire { subject, reply, headers, payload, .. } = wire.clone();
                     let message = Sourced { subject, reply, headers, payload };
                     self.with(&name, |stream, outside, effects| {
-                        stream.handle_sourced(outside, effects, inbox, message);
+                        stream.step(outside, effects, Input::Sourced(inbox, message));
                     });
                 }
             }
@@ -501,7 +501,9 @@ impl Network {
         self.next_token += 1;
         let token = Token::Reply(self.next_token);
         self.replies.insert(token, reply);
-        self.with(stream, |stream, outside, effects| stream.handle_request(outside, effects, token, request));
+        self.with(stream, |stream, outside, effects| {
+            stream.step(outside, effects, Input::Request(token, request))
+        });
     }
 
     /// Advances the clock, running timers and delivering the link's messages.
@@ -520,7 +522,7 @@ impl Network {
                 self.wires.push_back(wire);
             }
             for name in self.names() {
-                self.with(&name, |stream, outside, effects| stream.handle_timeout(outside, effects));
+                self.with(&name, |stream, outside, effects| stream.step(outside, effects, Input::Timeout));
             }
             self.settle();
         }

@@ -5,7 +5,7 @@ use api::jetstream::stream::StreamConfig;
 use budget::Purpose;
 use bytes::Bytes;
 use jetstream::effect::Effect;
-use jetstream::stream::Incoming;
+use jetstream::stream::{Incoming, Input};
 use jetstream::{Request, Response};
 
 use crate::stream::consumers::create;
@@ -206,7 +206,7 @@ fn the_flow_control_window_follows_the_memory_limit() {
     });
     let subject = request.unwrap();
     let answer = Incoming { subject: &subject, reply: None, headers: b"", payload: b"" };
-    bench.stream.handle_flow_control(&mut bench.world, &mut bench.effects, answer);
+    bench.stream.step(&mut bench.world, &mut bench.effects, Input::FlowControl(answer));
     assert_eq!(deliveries(&bench.settle()), 1);
 }
 

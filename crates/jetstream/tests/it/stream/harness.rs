@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use api::jetstream::stream::StreamConfig;
 use bytes::Bytes;
-use jetstream::consumer::{AckSubject, Acknowledgement, Budget};
+use jetstream::consumer::{AckSubject, Acknowledgement};
 use jetstream::effect::{Effect, Effects};
 use jetstream::facts::Identity;
 use jetstream::limits::Limits;
-use jetstream::stream::Incoming;
+use jetstream::stream::{Incoming, Input};
 use jetstream::{Outside, Publish, Request, Stream, Token};
 use store::Timestamp;
 use store::disk::fault::{FaultDisk, Loss};
@@ -140,8 +140,7 @@ impl Bench {
         let mut done = Vec::new();
         loop {
             self.measure(Stream::continue_apply);
-            let mut budget = Budget { messages: 100, bytes: 1 << 20 };
-            let mut more = self.stream.turn(&mut self.world, &mut self.effects, &mut budget);
+            let mut more = self.stream.poll(&mut self.world, &mut self.effects, true);
             for effect in self.effects.queue.drain(..) {
                 if let Effect::Read(read, _) = &effect {
                     read.upgrade().iter().for_each(|read| read.run());
@@ -185,7 +184,7 @@ impl Bench {
             headers,
             payload,
         };
-        self.stream.handle_publish(&mut self.world, &mut self.effects, publish);
+        self.stream.step(&mut self.world, &mut self.effects, Input::Publish(publish));
     }
 
     /// Answers the delivery with this ack subject.
@@ -195,19 +194,23 @@ impl Bench {
         };
         let Some(consumer) = self.stream.consumer_number(consumer) else { return };
         let ack = Acknowledgement { consumer, tokens, reply, body };
-        self.stream.handle_ack(&mut self.world, &mut self.effects, &ack);
+        self.stream.step(&mut self.world, &mut self.effects, Input::Ack(ack));
     }
 
     /// A client at `p` asks the consumer `c` for messages.
     pub(crate) fn pull(&mut self, body: &str) {
         let reply = Bytes::from_static(b"p");
         let pull = Incoming { subject: b"", reply: Some(&reply), headers: b"", payload: body.as_bytes() };
-        self.stream.handle_pull(&mut self.world, &mut self.effects, "c", pull);
+        self.stream.step(&mut self.world, &mut self.effects, Input::Pull("c", pull));
     }
 
     pub(crate) fn request(&mut self, request: Request) {
         self.token += 1;
-        self.stream.handle_request(&mut self.world, &mut self.effects, Token::Reply(self.token), request);
+        self.stream.step(
+            &mut self.world,
+            &mut self.effects,
+            Input::Request(Token::Reply(self.token), request),
+        );
     }
 
     /// Advances the clock and runs the timers.
@@ -216,7 +219,7 @@ impl Bench {
         let mut done = self.settle();
         while let Some(due) = self.stream.poll_timeout().filter(|due| due.0 <= end) {
             self.world.now = self.world.now.max(due.0);
-            self.stream.handle_timeout(&mut self.world, &mut self.effects);
+            self.stream.step(&mut self.world, &mut self.effects, Input::Timeout);
             done.extend(self.settle());
         }
         self.world.now = end;

@@ -3,6 +3,7 @@
 use api::jetstream::consumer::ConsumerAction;
 use bytes::Bytes;
 use jetstream::Request;
+use jetstream::stream::Input;
 
 use crate::stream::harness::{Bench, START};
 
@@ -62,7 +63,7 @@ fn the_threshold_starts_when_the_last_request_expires() {
 fn an_ack_keeps_a_push_consumer_without_subscriber() {
     let mut bench = bench("p");
     bench.world.interest.clear();
-    bench.stream.handle_interest(&mut bench.world, &mut bench.effects, b"p");
+    bench.stream.step(&mut bench.world, &mut bench.effects, Input::Interest(b"p"));
     bench.pass(4 * SECOND);
     bench.ack(FIRST_DELIVERY, None, b"");
     assert_deleted_at(&mut bench, 9);

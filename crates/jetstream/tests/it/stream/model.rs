@@ -5,7 +5,7 @@ use api::jetstream::stream::{Retention, StreamConfig};
 use bytes::Bytes;
 use jetstream::Request;
 use jetstream::effect::Effect;
-use jetstream::stream::Incoming;
+use jetstream::stream::{Incoming, Input};
 
 use crate::stream::harness::{Bench, block};
 
@@ -77,7 +77,7 @@ fn consumer_work(bench: &mut Bench, random: &mut Random, unacked: &mut Vec<Bytes
         2..=4 => {
             let reply = Bytes::from_static(b"p");
             let pull = Incoming { subject: b"", reply: Some(&reply), headers: b"", payload: b"3" };
-            bench.stream.handle_pull(&mut bench.world, &mut bench.effects, name, pull);
+            bench.stream.step(&mut bench.world, &mut bench.effects, Input::Pull(name, pull));
         }
         _ => {
             let Some(subject) = unacked.pop() else { return };

@@ -6,7 +6,7 @@ use jetstream::Request;
 use jetstream::command::{Command, commands};
 use jetstream::effect::Effect;
 use jetstream::request::{HealthDetail, Response};
-use jetstream::stream::Incoming;
+use jetstream::stream::{Incoming, Input};
 use serde_json::{Value, json};
 
 use crate::stream::harness::{Bench, block};
@@ -69,14 +69,14 @@ fn ack_as_worker(bench: &mut Bench) {
 fn ack_as_source(bench: &mut Bench) {
     let inbox = bench.stream.consumer("m").unwrap().config().deliver_subject.clone().into_bytes();
     bench.world.interest.insert(inbox.clone());
-    bench.stream.handle_interest(&mut bench.world, &mut bench.effects, &inbox);
+    bench.stream.step(&mut bench.world, &mut bench.effects, Input::Interest(&inbox));
     let reply = bench.pass(2 * SECOND).into_iter().find_map(|effect| match effect {
         Effect::Send(request) => request.reply,
         _ => None,
     });
     let (subject, headers) = (reply.unwrap(), block(&["Nats-Last-Stream: 3"]));
     let answer = Incoming { subject: &subject, reply: None, headers: &headers, payload: b"" };
-    bench.stream.handle_flow_control(&mut bench.world, &mut bench.effects, answer);
+    bench.stream.step(&mut bench.world, &mut bench.effects, Input::FlowControl(answer));
     bench.settle();
 }
 

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use jetstream::Request;
+use store::stream::Meter;
 
 use crate::stream::harness::{Bench, block};
 
@@ -41,10 +42,10 @@ fn a_purge_ends_exactly_the_schedules_of_its_messages() {
     for (request, kept) in [("{}", 0), (r#"{"seq":301}"#, 100), (r#"{"keep":1}"#, 1)] {
         let mut bench = filled();
         bench.checkpoint();
-        bench.world.limits.server.step_removals_max = 7;
+        bench.world.limits.server.turn_work = 7 * Meter::ITEM;
         bench.request(Request::Purge(serde_json::from_str(request).unwrap()));
         bench.settle();
-        bench.world.limits.server.step_removals_max = u64::MAX;
+        bench.world.limits.server.turn_work = u64::MAX;
         assert_eq!(bench.replayed().digest(), bench.stream.digest());
         bench.checkpoint();
         bench.restart();

@@ -16,7 +16,7 @@ use jetstream::Request;
 use jetstream::effect::{Effect, Send};
 use jetstream::limits::{AccountLimits, TierLimits};
 use jetstream::request::Response;
-use jetstream::stream::Incoming;
+use jetstream::stream::{Incoming, Input};
 
 use crate::stream::harness::{Bench, START, block};
 
@@ -169,7 +169,7 @@ impl Run {
                 let reply = Bytes::from_static(b"p");
                 let pull =
                     Incoming { subject: b"", reply: Some(&reply), headers: b"", payload: body.as_bytes() };
-                bench.stream.handle_pull(&mut bench.world, &mut bench.effects, consumer, pull);
+                bench.stream.step(&mut bench.world, &mut bench.effects, Input::Pull(consumer, pull));
             }
             "ack" => {
                 let (subject, body) = rest.split_once(' ').unwrap_or((rest, ""));

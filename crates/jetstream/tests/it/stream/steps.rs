@@ -9,6 +9,7 @@ use jetstream::effect::Effect;
 use jetstream::{Request, Response};
 use store::Timestamp;
 use store::stream::Expiry;
+use store::stream::Meter;
 
 use crate::stream::bounds::answers_with;
 use crate::stream::consumers::create;
@@ -34,7 +35,7 @@ fn filled(members: &str) -> (Bench, Bytes) {
         Effect::Deliver(deliver) => Some(deliver.reply),
         _ => None,
     });
-    bench.world.limits.server.step_removals_max = STEP;
+    bench.world.limits.server.turn_work = STEP * Meter::ITEM;
     (bench, last_ack.unwrap())
 }
 
@@ -105,7 +106,7 @@ fn every_large_removal_takes_small_steps_with_the_result_of_a_single_one() {
         bench.request(Request::StreamInfo(StreamInfoDetails::default()));
         assert_eq!(reported_messages(&bench.settle()), Some(left), "case {number}");
         assert!(bench.largest_step <= 2 * STEP, "case {number}: {}", bench.largest_step);
-        bench.world.limits.server.step_removals_max = u64::MAX;
+        bench.world.limits.server.turn_work = u64::MAX;
         let whole = content_digest(&mut bench.replayed());
         assert_eq!(content_digest(&mut bench.stream), whole, "case {number}");
     }
@@ -203,7 +204,7 @@ fn a_large_ack_takes_small_steps_and_is_reported_as_one() {
         }
         assert_eq!(seen, ["confirmed", "250 0"]);
         assert_eq!(bench.stream.consumer("c").unwrap().delivered().stream, 255);
-        bench.world.limits.server.step_removals_max = u64::MAX;
+        bench.world.limits.server.turn_work = u64::MAX;
         assert_eq!(content_digest(&mut bench.replayed()), content_digest(&mut bench.stream));
     }
 }
@@ -228,7 +229,7 @@ fn with_sourced_messages() -> Bench {
     }
     bench.log.push((2, entry.freeze()));
     bench.restart();
-    bench.world.limits.server.step_removals_max = 100;
+    bench.world.limits.server.turn_work = 100 * Meter::ITEM;
     bench
 }
 
@@ -249,7 +250,7 @@ fn new_sources_find_their_positions_in_one_pass_of_small_steps() {
     assert!((30..45).contains(&steps), "{steps}");
     let positions = Vec::from_iter(bench.stream.info(&bench.world).sources.iter().map(|source| source.seq));
     assert_eq!(positions, [2, 7, 9, 0, 0, 0]);
-    bench.world.limits.server.step_removals_max = u64::MAX;
+    bench.world.limits.server.turn_work = u64::MAX;
     assert_eq!(bench.replayed().digest(), bench.stream.digest());
 }
 
@@ -280,7 +281,7 @@ fn a_watcher_is_refiltered_in_steps() {
         });
         assert_eq!(Vec::from_iter(answers), [pending]);
     }
-    bench.world.limits.server.step_removals_max = u64::MAX;
+    bench.world.limits.server.turn_work = u64::MAX;
     assert_eq!(bench.replayed().digest(), bench.stream.digest());
 }
 

@@ -11,6 +11,7 @@ use jetstream::facts::StreamFacts;
 use jetstream::stream::transfer::{self, Export, ExportError, InstallError, Installed, Installer};
 use jetstream::{Request, Stream};
 use store::disk::fault::{FaultDisk, Loss};
+use store::stream::Meter;
 use store::stream::{Cache, FileOptions, FileStore, MemoryStore, Recovered};
 
 use crate::stream::harness::{Bench, World, content_digest};
@@ -51,7 +52,7 @@ impl Replica {
     }
 
     fn install(&mut self, chunk: &Bytes) -> Result<bool, InstallError> {
-        self.world.limits.server.step_removals_max = STEP;
+        self.world.limits.server.turn_work = STEP * Meter::ITEM;
         loop {
             let before = self.stream.state().messages;
             let installed =
@@ -321,7 +322,9 @@ fn two_damaged_replicas_repair_each_other() {
     one.corrupt("<5>");
     other.corrupt("<4>");
     let mut cursor = transfer::ScrubCursor::default();
-    while !cursor.advance(&mut one.stream, &mut Default::default(), &mut { usize::MAX }) {
+    while cursor.advance(&mut one.stream, &one.world, &mut Default::default(), &mut { usize::MAX })
+        != std::task::Poll::Ready(true)
+    {
         cursor.stop_waiting();
     }
     assert_eq!(one.stream.damaged(), Some(3..=5));

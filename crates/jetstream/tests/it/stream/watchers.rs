@@ -4,10 +4,11 @@ use api::ApiError;
 use api::jetstream::consumer::{ConsumerAction, ConsumerInfo, DeliverPolicy};
 use budget::Purpose;
 use bytes::Bytes;
-use jetstream::consumer::{AckSubject, Budget};
+use jetstream::consumer::AckSubject;
 use jetstream::effect::Effect;
 use jetstream::stream::backup::Image;
 use jetstream::{Outside, Request, Response};
+use store::stream::Meter;
 use store::stream::{Filter, work};
 
 use crate::stream::harness::{Bench, World, block};
@@ -26,7 +27,7 @@ fn bucket(history: u64, keys: u64) -> Bench {
     let mut bench = Bench::with(&format!(r#""allow_rollup_hdrs":true,"max_msgs_per_subject":{history}"#));
     (0..keys).chain((0..keys).step_by(3)).for_each(|key| put(&mut bench, key));
     bench.settle();
-    bench.world.limits.server.step_removals_max = STEP;
+    bench.world.limits.server.turn_work = STEP * Meter::ITEM;
     bench
 }
 
@@ -89,7 +90,7 @@ fn charged(world: &World) -> u64 {
 /// Runs one turn, and commits its proposal.
 fn turn(bench: &mut Bench) -> Vec<Effect> {
     bench.stream.continue_apply(&mut bench.world, &mut bench.effects);
-    bench.stream.turn(&mut bench.world, &mut bench.effects, &mut Budget { messages: 100, bytes: 1 << 20 });
+    bench.stream.poll(&mut bench.world, &mut bench.effects, true);
     bench.held.extend(Some(bench.effects.take_entry()).filter(|entry| !entry.is_empty()));
     bench.commit();
     bench.effects.queue.drain(..).collect()
@@ -114,9 +115,9 @@ fn change(bench: &mut Bench, keys: u64) {
 
 /// A replica that lists in the command, as earlier releases do, has the same state.
 fn assert_replicas_agree(bench: &mut Bench) {
-    let step = std::mem::replace(&mut bench.world.limits.server.step_removals_max, u64::MAX);
+    let step = std::mem::replace(&mut bench.world.limits.server.turn_work, u64::MAX);
     assert_eq!(bench.replayed().digest(), bench.stream.digest());
-    bench.world.limits.server.step_removals_max = step;
+    bench.world.limits.server.turn_work = step;
 }
 
 #[test]
@@ -148,7 +149,7 @@ fn one_message_per_subject_needs_no_list_whatever_the_limit() {
 fn clients_see_the_same_wherever_the_list_is() {
     let observe = |history, kind, filter, seed, step| {
         let mut bench = bucket(history, 60);
-        (bench.world.limits.server.step_removals_max, bench.world.random) = (step, seed);
+        (bench.world.limits.server.turn_work, bench.world.random) = (step, seed);
         let mut seen = vec![format!("{:?}", watch(&mut bench, "c", filter, kind))];
         for round in 0..25 {
             if round == 3 && seed % 2 == 0 {
@@ -324,7 +325,7 @@ fn a_list_on_the_leader_is_charged_until_it_is_read() {
     let mut bench = Bench::with(r#""max_msgs_per_subject":5,"first_seq":62000"#);
     (0..7_000).chain([0]).for_each(|key| put(&mut bench, key));
     bench.settle();
-    bench.world.limits.server.step_removals_max = 1_000;
+    bench.world.limits.server.turn_work = 1_000 * Meter::ITEM;
     watch(&mut bench, "c", "s.>", ORDERED).unwrap();
     assert!((14_000..17_000).contains(&charged(&bench.world)), "{}", charged(&bench.world));
     assert_eq!((read_all(&mut bench).len(), charged(&bench.world)), (7_000, 0));

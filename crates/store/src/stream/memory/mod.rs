@@ -15,6 +15,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::task::Poll;
 
 use bytes::Bytes;
 use hashbrown::HashMap;
@@ -22,7 +23,7 @@ use hashbrown::HashMap;
 use self::by_subject::BySubject;
 use self::page::{Lifetime, Slot};
 use self::pages::Pages;
-use super::meter::{Meter, PauseAt};
+use super::meter::{Meter, Pause, unpaused};
 use super::plan::Planner;
 use super::sums::Sums;
 use super::{
@@ -198,7 +199,7 @@ impl StreamStore for MemoryStore {
     }
 
     fn next(&self, filter: &Filter, from: u64) -> Result<Option<Message>, Error> {
-        self.next_sequence(filter, &mut { from }, PauseAt::NEVER)?
+        unpaused(self.next_sequence(filter, &mut { from }, Pause::Never))
             .map_or(Ok(None), |sequence| self.load(sequence))
     }
 
@@ -207,13 +208,13 @@ impl StreamStore for MemoryStore {
         filter: &Filter,
         from: &mut u64,
         _: Option<&mut Lookahead>,
-    ) -> Result<Option<Message>, Error> {
-        self.next_sequence(filter, from, self.meter.after_step())?
-            .map_or(Ok(None), |sequence| self.load(sequence))
+    ) -> Result<Poll<Option<Message>>, Error> {
+        let found = self.next_sequence(filter, from, Pause::WhenSpent);
+        Ok(found.map(|found| found.map_or(Ok(None), |sequence| self.load(sequence)))?)
     }
 
-    fn count_on(&self, filter: &Filter, count: &mut Count, last: u64) -> Result<(), Error> {
-        self.count_up_to(filter, count, last, self.meter.after_step())
+    fn count_on(&self, filter: &Filter, count: &mut Count, last: u64) -> Result<Poll<()>, Error> {
+        Ok(self.count_up_to(filter, count, last, Pause::WhenSpent))
     }
 
     #[inline]
@@ -244,7 +245,8 @@ impl StreamStore for MemoryStore {
 
     fn count(&self, filter: &Filter, range: RangeInclusive<u64>) -> Result<u64, Error> {
         let mut count = Count::after(range.start().saturating_sub(1));
-        self.count_up_to(filter, &mut count, *range.end(), PauseAt::NEVER).map(|()| count.messages)
+        unpaused(self.count_up_to(filter, &mut count, *range.end(), Pause::Never));
+        Ok(count.messages)
     }
 
     fn search(&self, filter: &Filter, range: RangeInclusive<u64>, max: usize) -> Result<Matches, Error> {

@@ -4,13 +4,14 @@
 //! between both with a growing budget, so it never costs much more than the faster way.
 
 use std::ops::RangeInclusive;
+use std::task::{Poll, ready};
 
 use super::MemoryStore;
 use super::page::Slot;
-use crate::stream::meter::PauseAt;
+use crate::stream::meter::Pause;
 use crate::stream::plan::{Plan, Request};
 use crate::stream::sums::Rules;
-use crate::stream::{Count, EXAMINED_PER_MATCH, Error, Filter, Matches, STEPS_PER_PLAN, SubjectId};
+use crate::stream::{Count, EXAMINED_PER_MATCH, Filter, Matches, STEPS_PER_PLAN, SubjectId};
 
 /// The budget of the first turn, in messages or subjects.
 const FIRST_TURN: usize = 64;
@@ -50,30 +51,25 @@ impl MemoryStore {
     }
 
     /// The first match at or after `from`.
-    pub(super) fn next_sequence(
-        &self,
-        filter: &Filter,
-        from: &mut u64,
-        pause: PauseAt,
-    ) -> Result<Option<u64>, Error> {
+    pub(super) fn next_sequence(&self, filter: &Filter, from: &mut u64, pause: Pause) -> Poll<Option<u64>> {
         let next = |id: SubjectId| self.subjects.next(id, *from);
-        Ok(match self.scope(filter) {
+        Poll::Ready(match self.scope(filter) {
             Scope::All => self.pages.scan(*from..=self.last_sequence).next().map(|(sequence, _)| sequence),
             Scope::One(id) => id.and_then(next),
             Scope::Some(ids) => ids.into_iter().filter_map(next).min(),
-            Scope::Matching(filter) => self.next_matching(filter, from, pause)?,
+            Scope::Matching(filter) => ready!(self.next_matching(filter, from, pause)),
         })
     }
 
     /// Alternates between scanning and asking the planner, which lets a reader's calls share one plan.
-    fn next_matching(&self, filter: &Filter, from: &mut u64, pause: PauseAt) -> Result<Option<u64>, Error> {
+    fn next_matching(&self, filter: &Filter, from: &mut u64, pause: Pause) -> Poll<Option<u64>> {
         let (last_sequence, mut turn) = (self.last_sequence, FIRST_TURN.max(filter.lookup_cost()));
         loop {
             let mut scan = self.pages.scan(*from..=last_sequence);
             if let Some(found) = first_match(filter, scan.by_ref().take(turn)) {
-                return Ok(Some(found));
+                return Poll::Ready(Some(found));
             }
-            let Some((rest, _)) = scan.next() else { return Ok(None) };
+            let Some((rest, _)) = scan.next() else { return Poll::Ready(None) };
             *from = rest;
             self.meter.charge(turn);
             let budget_max = usize::try_from(last_sequence - rest).unwrap_or(usize::MAX);
@@ -83,10 +79,12 @@ impl MemoryStore {
             if let Some(plan) = plan.filter(|plan| plan.subjects_max() <= turn) {
                 match self.next_planned(&plan, rest) {
                     None => *from = plan.through + 1,
-                    found => return Ok(found),
+                    found => return Poll::Ready(found),
                 }
             }
-            self.meter.check(pause)?;
+            if self.meter.pauses(pause) {
+                return Poll::Pending;
+            }
             turn = turn.min(self.meter.until(pause));
         }
     }
@@ -137,8 +135,8 @@ impl MemoryStore {
         filter: &Filter,
         count: &mut Count,
         last: u64,
-        pause: PauseAt,
-    ) -> Result<(), Error> {
+        pause: Pause,
+    ) -> Poll<()> {
         let range = count.through.saturating_add(1)..=last;
         let of_subject = |id: SubjectId| self.subjects.count(id, &range);
         let messages = match self.scope(filter) {
@@ -146,13 +144,13 @@ impl MemoryStore {
             Scope::All => self.count_all(&range),
             Scope::One(id) => id.map_or(0, of_subject),
             Scope::Some(ids) => ids.into_iter().map(of_subject).sum(),
-            Scope::Matching(filter) => match self.count_from_totals(filter, count, last, pause)? {
+            Scope::Matching(filter) => match ready!(self.count_from_totals(filter, count, last, pause)) {
                 Some(messages) => messages,
-                None => self.count_pages(filter, count, last, pause).map(|()| 0)?,
+                None => ready!(self.count_pages(filter, count, last, pause).map(|()| 0)),
             },
         };
         count.complete(messages, last);
-        Ok(())
+        Poll::Ready(())
     }
 
     /// Counts subject by subject, if that is cheaper than a scan.
@@ -161,15 +159,15 @@ impl MemoryStore {
         filter: &Filter,
         count: &mut Count,
         last: u64,
-        pause: PauseAt,
-    ) -> Result<Option<u64>, Error> {
+        pause: Pause,
+    ) -> Poll<Option<u64>> {
         let first = count.through + 1;
         let messages = self.count_all(&(first..=last));
         if count.needs_scan || messages < filter.lookup_cost() as u64 {
-            return Ok(None);
+            return Poll::Ready(None);
         }
         // A sum that pauses has to include the messages that arrive meanwhile.
-        let end = if pause == PauseAt::NEVER { last } else { u64::MAX };
+        let end = if pause == Pause::Never { last } else { u64::MAX };
         let inside = &|id, _| Some(self.subjects.count(id, &(first..=end)));
         // A subject costs about as much as two messages, so giving up and scanning costs two scans. With no more
         // subjects than messages, finishing the sum is never worse.
@@ -177,29 +175,25 @@ impl MemoryStore {
         let budget = if has_few_subjects { usize::MAX } else { messages as usize / 2 };
         let rules = Rules { budget, wants_all: false, inside };
         let totals =
-            self.sums.advance((self.subjects.index(), &self.meter), (filter, count), &rules, pause)?;
+            ready!(self.sums.advance((self.subjects.index(), &self.meter), (filter, count), &rules, pause));
         let later = self
             .pages
             .scan(last..=end)
             .filter(|(at, slot)| *at > last && filter.matches(slot.subject_bytes()));
-        Ok(totals.and_then(|own| own.after).map(|after| after - later.count() as u64))
+        Poll::Ready(totals.and_then(|own| own.after).map(|after| after - later.count() as u64))
     }
 
-    fn count_pages(
-        &self,
-        filter: &Filter,
-        count: &mut Count,
-        last: u64,
-        pause: PauseAt,
-    ) -> Result<(), Error> {
+    fn count_pages(&self, filter: &Filter, count: &mut Count, last: u64, pause: Pause) -> Poll<()> {
         count.needs_scan = true;
         for (sequence, slot) in self.pages.scan(count.through + 1..=last) {
             (count.messages, count.through) =
                 (count.messages + u64::from(filter.matches(slot.subject_bytes())), sequence);
             self.meter.charge(1);
-            self.meter.check(pause)?;
+            if self.meter.pauses(pause) {
+                return Poll::Pending;
+            }
         }
-        Ok(())
+        Poll::Ready(())
     }
 
     /// The number of messages in a range. For a long one, it subtracts those outside.

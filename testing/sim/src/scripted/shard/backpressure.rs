@@ -1,6 +1,7 @@
 //! A stream that cannot keep up slows its own publishers, and no others.
 
 use serde_json::json;
+use store::stream::Meter;
 
 use crate::cluster::{DiskSpeed, LinkSpeed};
 use crate::message::{ACCOUNT, Message};
@@ -121,7 +122,7 @@ fn the_messages_that_wait_for_removals_in_many_streams_share_one_limit() {
 
 #[test]
 fn a_snapshot_waits_for_a_purge_instead_of_finishing_it_in_one_turn() {
-    let mut bed = Testbed::with(3, 1, |_, settings| settings.limits.step_removals_max = 1);
+    let mut bed = Testbed::with(3, 1, |_, settings| settings.limits.turn_work = Meter::ITEM);
     bed.create_stream("S", 3, json!({}));
     bed.move_leader("S", 0);
     let tickets = Vec::from_iter((0..2000).map(|_| bed.publish(0, "S", 10)));

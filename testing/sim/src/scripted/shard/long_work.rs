@@ -1,6 +1,7 @@
 //! The long operations of many streams share the steps of a turn.
 
 use serde_json::json;
+use store::stream::Meter;
 
 use crate::message::ACCOUNT;
 use crate::scripted::testbed::Testbed;
@@ -11,7 +12,7 @@ const TURN: u64 = MILLISECOND;
 
 /// The turns after which the first and the last of so many simultaneous purges are answered. A step removes one message.
 fn turns_of_purges(streams: usize) -> [u64; 2] {
-    let mut bed = Testbed::with(1, 1, |_, settings| settings.limits.step_removals_max = 1);
+    let mut bed = Testbed::with(1, 1, |_, settings| settings.limits.turn_work = Meter::ITEM);
     let names = Vec::from_iter((0..streams).map(|number| format!("S{number}")));
     for name in &names {
         bed.create_stream(name, 1, json!({}));

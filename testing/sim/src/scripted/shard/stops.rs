@@ -1,6 +1,7 @@
 //! A stop does not wait for the long operation of one stream.
 
 use serde_json::json;
+use store::stream::Meter;
 
 use crate::message::ACCOUNT;
 use crate::scripted::testbed::Testbed;
@@ -11,7 +12,7 @@ const STEP: u64 = 5 * MILLISECOND;
 
 /// Stream S on all servers, led by n0, which has just begun to purge all but one of its messages.
 fn purging(servers: usize, messages: u64) -> Testbed {
-    let mut bed = Testbed::with(servers, 1, |_, settings| settings.limits.step_removals_max = 1);
+    let mut bed = Testbed::with(servers, 1, |_, settings| settings.limits.turn_work = Meter::ITEM);
     bed.create_stream("S", servers, json!({}));
     bed.create_stream("OTHER", servers, json!({}));
     if servers > 1 {

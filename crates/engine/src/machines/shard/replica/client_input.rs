@@ -7,12 +7,13 @@ use bytes::Bytes;
 use jetstream::consumer::Acknowledgement;
 use jetstream::effect::{Effect, Effects};
 use jetstream::source::Sourced;
-use jetstream::stream::{Incoming, Publish};
+use jetstream::stream::{Incoming, Input, Publish};
 use jetstream::{Request, Token};
 use multiraft::NodeId;
 
 use super::Replica;
 use super::clients::{EarlyInput, needs_confirmation};
+use super::replica_reads::keep_direct_get;
 use super::stage::Stage;
 use crate::base::mailbox::{TURN_MESSAGES, Weighted};
 use crate::base::message::{Ack, Inbound, Outbound};
@@ -153,30 +154,24 @@ impl Replica {
             },
             ClientInput::Publish(Inbound { subject, mut reply, headers, payload }) => {
                 let publish = Publish { subject, reply: reply.take(), headers, payload };
-                self.local
-                    .drive(cx, |stream, outside, effects| stream.handle_publish(outside, effects, publish));
+                self.local.step(cx, Input::Publish(publish));
             }
             ClientInput::Sourced(number, Inbound { subject, mut reply, headers, payload }) => {
                 let message = Sourced { subject, reply: reply.take(), headers, payload };
-                self.local.drive(cx, |stream, outside, effects| {
-                    stream.handle_sourced(outside, effects, number, message)
-                });
+                self.local.step(cx, Input::Sourced(number, message));
             }
             ClientInput::Pull(message) => self.pull(cx, message),
             ClientInput::Ack(Ack { consumer, tokens, mut reply, body }) => {
                 let reply = reply.take();
                 let ack = Acknowledgement { consumer, tokens, reply: reply.as_ref(), body: &body };
-                self.local.drive(cx, |stream, outside, effects| stream.handle_ack(outside, effects, &ack));
+                self.local.step(cx, Input::Ack(ack));
             }
             ClientInput::FlowControl(mut message) => {
                 let reply = message.reply.take();
-                self.local.drive(cx, |stream, outside, effects| {
-                    stream.handle_flow_control(outside, effects, incoming(&message, reply.as_ref()));
-                });
+                self.local.step(cx, Input::FlowControl(incoming(&message, reply.as_ref())));
             }
             ClientInput::Interest(subject) => {
-                self.local
-                    .drive(cx, |stream, outside, effects| stream.handle_interest(outside, effects, &subject));
+                self.local.step(cx, Input::Interest(&subject));
             }
             ClientInput::Probe(probe) => self.local.drive(cx, |stream, outside, _| probe(stream, outside)),
             ClientInput::Refuse(_) => self.local.refuse(cx, input, ErrorCode::STREAM_TOO_MANY_REQUESTS),
@@ -195,11 +190,8 @@ impl Replica {
     fn pull(&mut self, cx: &mut Context, mut message: Inbound) {
         let reply = message.reply.take();
         self.pull_inboxes.add(reply.as_deref());
-        self.local.drive(cx, |stream, outside, effects| {
-            let name = message.subject.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
-            let pull = incoming(&message, reply.as_ref());
-            stream.handle_pull(outside, effects, &String::from_utf8_lossy(name), pull);
-        });
+        let name = message.subject.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
+        self.local.step(cx, Input::Pull(&String::from_utf8_lossy(name), incoming(&message, reply.as_ref())));
     }
 
     fn request(&mut self, cx: &mut Context, request: Box<Request>, respond: Respond) {
@@ -220,7 +212,8 @@ impl Replica {
         let may_wait =
             self.local.stream.is_leading() && self.local.is_readable() && self.local.failure().is_none();
         let token = if may_wait { registered } else { Token::NoReply };
-        self.local.call(cx, |stream, outside, _| stream.handle_glance(outside, &mut own, token, request));
+        self.local
+            .call(cx, |stream, outside, _| stream.step(outside, &mut own, Input::Glance(token, request)));
         let mut result = (!may_wait).then(|| Err(ErrorCode::STREAM_OFFLINE.into()));
         for effect in own.queue {
             match effect {
@@ -239,11 +232,7 @@ impl Replica {
 
     fn direct_get(&mut self, cx: &mut Context, message: Inbound) {
         let is_follower = !self.local.stage().is_leader() && self.local.stage() != Stage::Starting;
-        let kept = if is_follower {
-            self.replica_reads.keep_direct_get(&self.local, cx, message)
-        } else {
-            Some(message)
-        };
+        let kept = if is_follower { keep_direct_get(&self.local, cx, message) } else { Some(message) };
         let Some(mut message) = kept else { return };
         if !self.local.is_readable() || !is_follower && !self.local.stream.is_leading() {
             return self.local.refuse(cx, ClientInput::DirectGet(message), ErrorCode::CLUSTER_NOT_LEADER);
@@ -255,13 +244,7 @@ impl Replica {
                 if needs_confirmation(&self.local) {
                     self.clients.confirm_get(&self.local, cx);
                 }
-                let queued = self.local.effects.queue.len();
-                self.local.drive(cx, |stream, outside, effects| {
-                    stream.handle_request(outside, effects, Token::NoReply, request)
-                });
-                if is_follower {
-                    self.replica_reads.count_answer(self.local.effects.queue.range(queued..));
-                }
+                self.local.step(cx, Input::Request(Token::NoReply, request));
                 // Small requests have large answers, which should not pile up until the end of the turn.
                 self.run_effects(cx);
             }

@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use jetstream::Stream;
 use jetstream::effect::{Effect, Traffic, release_if_small};
+use jetstream::stream::Input;
 use store::Timestamp;
 
 use super::Replica;
@@ -28,7 +28,6 @@ impl Replica {
             self.update_serving(cx);
         }
         self.local.clear_touch();
-        self.replica_reads.finish_turn();
         if self.local.stream.is_applying() {
             cx.agenda.applying.insert(self.local.group);
         }
@@ -74,7 +73,7 @@ impl Replica {
     /// Runs the stream's timers, after the shard has removed their deadline.
     pub(in crate::machines::shard) fn handle_timeout(&mut self, cx: &mut Context) {
         self.local.set_deadline(cx, None);
-        self.local.drive(cx, Stream::handle_timeout);
+        self.local.step(cx, Input::Timeout);
         self.propose_if_full(cx);
     }
 
@@ -119,8 +118,7 @@ impl Replica {
             Effect::Watch(subject) => {
                 self.local.account.watched.lock().entry(subject.clone()).or_default().push(self.local.group);
                 // Interest may have changed since the consumer looked.
-                self.local
-                    .drive(cx, |stream, outside, effects| stream.handle_interest(outside, effects, &subject));
+                self.local.step(cx, Input::Interest(&subject));
             }
             Effect::Unwatch(subject) => unwatch(&self.local, &subject),
             Effect::Subscribe { inbox, subject } => self.subscriber(cx).add_source(cx, inbox, &subject),

@@ -7,6 +7,7 @@ use api::ApiError;
 use api::jetstream::stream::Storage;
 use jetstream::effect::Effects;
 use jetstream::limits::Limits;
+use jetstream::stream::Input;
 use jetstream::{Outside, Stream};
 use multiraft::{GroupId, Position};
 use store::Timestamp;
@@ -113,6 +114,12 @@ impl Local {
         }
         self.call(cx, work);
         self.touch(cx);
+    }
+
+    /// Passes one input to the stream.
+    #[inline]
+    pub(crate) fn step(&mut self, cx: &mut Context, input: Input<'_>) {
+        self.drive(cx, |stream, outside, effects| stream.step(outside, effects, input));
     }
 
     /// Makes sure that `Replica::finish_turn` runs in this turn.

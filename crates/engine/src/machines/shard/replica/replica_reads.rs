@@ -4,12 +4,11 @@
 //! If not, it passes the get to the leader. A brief lag therefore neither fails a get nor changes any interest.
 //!
 //! A follower is unfit while it has no vote, is damaged or has committed entries to apply. With a leader, it also stops
-//! after 1 MiB of answers in a turn. It takes no gets while it installs a snapshot.
+//! when its answers have used up a turn's budget. It takes no gets while it installs a snapshot.
 
 use std::sync::atomic::Ordering::Relaxed;
 
 use api::error::jetstream::ErrorCode;
-use jetstream::effect::Effect;
 use multiraft::NodeId;
 
 use super::local::Local;
@@ -22,50 +21,16 @@ use crate::machines::shard::direct_get;
 use crate::peer::frame::StreamFrame;
 use crate::runtime::input::ClientInput;
 
-/// A follower answers until its answers in one turn exceed this size. The leader queues further gets.
-const TURN_BYTES: usize = 1 << 20;
 /// Maintenance rounds for which the leader's word counts that a mirror is current. It is repeated each round.
 const MIRROR_ROUNDS: u8 = 3;
 
 #[derive(Default)]
 pub(super) struct ReplicaReads {
-    answered_bytes: usize,
     /// Rounds for which this follower still answers for the mirror's origin.
     mirror_rounds: u8,
 }
 
 impl ReplicaReads {
-    pub(super) fn count_answer<'a>(&mut self, effects: impl Iterator<Item = &'a Effect>) {
-        self.answered_bytes += effects.map(Effect::size).sum::<usize>();
-    }
-
-    pub(super) fn finish_turn(&mut self) {
-        self.answered_bytes = 0;
-    }
-
-    /// Returns the get if this follower should answer it. Otherwise passes it to the leader or refuses it.
-    pub(super) fn keep_direct_get(
-        &self,
-        local: &Local,
-        cx: &mut Context,
-        mut get: Inbound,
-    ) -> Option<Inbound> {
-        let leader = reachable_leader(local, cx);
-        let has_room = leader.is_none() || self.answered_bytes < TURN_BYTES;
-        if has_room && is_reading_follower(local) && is_current(local, cx) {
-            return Some(get);
-        }
-        let (frame, data) = direct_get::forwarded(&get)?;
-        // On the account's connection, the get stays behind the subscription to its reply subject.
-        let lane = Lane::Account(&local.account.name);
-        if leader.is_some_and(|leader| cx.send((local.group, leader), lane, frame, &data)) {
-            get.reply.mark_forwarded();
-        } else {
-            local.refuse(cx, ClientInput::DirectGet(get), ErrorCode::CLUSTER_NOT_LEADER);
-        }
-        None
-    }
-
     pub(super) fn handle_mirror_state(
         &mut self,
         local: &Local,
@@ -138,4 +103,22 @@ pub(super) fn announce_mirror_state(local: &Local, cx: &mut Context) {
             cx.send((local.group, node), Lane::Control, StreamFrame::MirrorState { is_current }, b"");
         }
     }
+}
+
+/// Returns the get if this follower should answer it. Otherwise passes it to the leader or refuses it.
+pub(super) fn keep_direct_get(local: &Local, cx: &mut Context, mut get: Inbound) -> Option<Inbound> {
+    let leader = reachable_leader(local, cx);
+    let has_room = leader.is_none() || !local.stream.is_turn_spent(&local.account.limits.load());
+    if has_room && is_reading_follower(local) && is_current(local, cx) {
+        return Some(get);
+    }
+    let (frame, data) = direct_get::forwarded(&get)?;
+    // On the account's connection, the get stays behind the subscription to its reply subject.
+    let lane = Lane::Account(&local.account.name);
+    if leader.is_some_and(|leader| cx.send((local.group, leader), lane, frame, &data)) {
+        get.reply.mark_forwarded();
+    } else {
+        local.refuse(cx, ClientInput::DirectGet(get), ErrorCode::CLUSTER_NOT_LEADER);
+    }
+    None
 }

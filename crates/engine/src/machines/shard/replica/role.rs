@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use bytes::BytesMut;
+use jetstream::stream::Input;
 use jetstream::{Request, Stream, Token};
 
 use super::Replica;
@@ -135,9 +136,7 @@ impl Replica {
         // Stores from before replication have no versions.
         if version > applied || applied == 0 && asset.config != *self.local.stream.config() {
             let request = Request::UpdateStream { config: Box::new((*asset.config).clone()), version };
-            self.local.drive(cx, |stream, outside, effects| {
-                stream.handle_request(outside, effects, Token::NoReply, request)
-            });
+            self.local.step(cx, Input::Request(Token::NoReply, request));
         }
     }
 }

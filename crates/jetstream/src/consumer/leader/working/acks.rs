@@ -38,7 +38,7 @@ impl WorkingCopy {
     /// Handles a client's ack for all messages up to this one.
     pub(crate) fn ack_up_to(&mut self, ctx: &Context<'_>, sequence: u64, now: Timestamp) {
         let sequence = sequence.min(self.state.delivered.stream);
-        let step_max = ctx.outside.limits().server.step_removals_max;
+        let step_max = ctx.outside.limits().server.turn_items();
         let is_new = if self.deferred_ack > 0 || self.state.ack_step_end(sequence, step_max) < sequence {
             let before = self.deferred_ack;
             self.deferred_ack = before.max(sequence);

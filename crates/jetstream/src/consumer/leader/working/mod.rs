@@ -19,7 +19,7 @@ use super::fairness::{Fairness, Phase};
 use super::journal::Journal;
 use super::keys::Keys;
 use super::redelivery_queue::RedeliveryQueue;
-use crate::consumer::context::{Budget, Context, RemoveReason};
+use crate::consumer::context::{Context, RemoveReason};
 use crate::consumer::state::command::Operation;
 use crate::consumer::state::committed::Committed;
 use crate::consumer::state::definition::Definition;
@@ -103,9 +103,9 @@ impl WorkingCopy {
     }
 
     /// Drops stale deadlines, and builds the key index as far as the budget allows.
-    pub(super) fn prepare(&mut self, store: &dyn StreamStore, budget: &mut Budget) -> Result<(), Error> {
+    pub(super) fn prepare(&mut self, store: &dyn StreamStore) -> Result<(), Error> {
         self.deadlines.trim(&self.state, &self.definition.settings);
-        self.keys.build(store, &self.definition.settings, &self.state, &self.displaced, budget)
+        self.keys.build(store, &self.definition.settings, &self.state, &self.displaced)
     }
 
     /// Records a delivery under the next consumer sequence.

@@ -5,8 +5,10 @@ use api::jetstream::consumer::ConsumerAction;
 use api::jetstream::stream::{Storage, StreamConfig};
 use bytes::Bytes;
 use jetstream::effect::{Effect, Effects};
+use jetstream::stream::Input;
 use jetstream::{Request, Response, Token};
 use store::disk::fault::Loss;
+use store::stream::Meter;
 
 use crate::stream::harness::{Bench, content_digest, open};
 
@@ -33,8 +35,8 @@ impl Group {
             replica
         });
         // The state must not depend on where a replica pauses its removals.
-        replicas[0].world.limits.server.step_removals_max = 1;
-        replicas[1].world.limits.server.step_removals_max = 3;
+        replicas[0].world.limits.server.turn_work = Meter::ITEM;
+        replicas[1].world.limits.server.turn_work = 3 * Meter::ITEM;
         let mut group =
             Self { replicas, leader: 0, output: Vec::new(), log: Vec::new(), digests: Vec::new() };
         group.elect(0, 0);
@@ -168,7 +170,7 @@ pub(super) fn consumer_positions(replica: &mut Bench) -> Vec<[u64; 4]> {
     // A follower counts pending messages only if it has no peers.
     let is_replicated = replica.stream.facts().replicated;
     replica.stream.set_replicated(false);
-    replica.stream.handle_glance(&mut replica.world, &mut replica.effects, Token::NoReply, request);
+    replica.stream.step(&mut replica.world, &mut replica.effects, Input::Glance(Token::NoReply, request));
     replica.stream.set_replicated(is_replicated);
     let Some(Effect::Reply(_, Ok(Response::Consumers { infos, .. }))) = replica.effects.queue.pop_back()
     else {

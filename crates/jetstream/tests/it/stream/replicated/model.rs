@@ -7,7 +7,7 @@ use bytes::Bytes;
 use jetstream::Request;
 use jetstream::effect::Effect;
 use jetstream::source::Sourced;
-use jetstream::stream::Incoming;
+use jetstream::stream::{Incoming, Input};
 use serde_json::{Value, json};
 use store::stream::Filter;
 
@@ -107,7 +107,7 @@ impl Run {
             let reply = Some(format!("$JS.ACK.O.{consumer}.1.{sequence}.{deliveries}.{START}.0").into());
             let headers = block(&[&format!("Nats-Msg-Id: o{sequence}")]);
             let message = Sourced { subject: subject.into(), reply, headers, payload: Bytes::new() };
-            leader.stream.handle_sourced(&mut leader.world, &mut leader.effects, inboxes[0], message);
+            leader.stream.step(&mut leader.world, &mut leader.effects, Input::Sourced(inboxes[0], message));
         } else if config.allow_msg_counter {
             leader.publish(&subject, block(&["Nats-Incr: +1"]), Bytes::new(), Some("r"));
         } else {
@@ -152,7 +152,7 @@ impl Run {
             _ => {
                 let reply = Bytes::from_static(b"p");
                 let pull = Incoming { subject: b"", reply: Some(&reply), headers: b"", payload: b"5" };
-                leader.stream.handle_pull(&mut leader.world, &mut leader.effects, &consumer, pull);
+                leader.stream.step(&mut leader.world, &mut leader.effects, Input::Pull(&consumer, pull));
             }
         }
     }
@@ -217,7 +217,7 @@ impl Run {
                     json!({"name": self.origin.consumer, "config": request["config"]}).to_string().into();
                 let response = Sourced { subject: Bytes::new(), reply: None, headers: Bytes::new(), payload };
                 let Bench { stream, world, effects, .. } = self.group.leader();
-                stream.handle_sourced(world, effects, self.origin.inboxes[1], response);
+                stream.step(world, effects, Input::Sourced(self.origin.inboxes[1], response));
             }
             _ => {}
         }

@@ -149,7 +149,7 @@ impl Blocks {
             lost_subjects: LostSubjects::default(),
             is_incomplete: Cell::new(false),
             failed_lookups: Cell::new(0),
-            meter: Meter::new(shared.options.block_bytes),
+            meter: Meter::default(),
             list: BlockList::new(shared.options.block_bytes),
             shared,
             active: None,

@@ -14,14 +14,7 @@ const PIECE_BYTES: usize = 256 << 10;
 /// What a query waits for.
 #[derive(Debug)]
 pub struct ColdRead {
-    /// `None` for a query that only lets other work go first.
-    part: Option<FilePart>,
     is_done: AtomicBool,
-}
-
-/// A part of a file that is not in the page cache.
-#[derive(Debug)]
-struct FilePart {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     /// The kernel reads ahead for each handle, so the reader's is used while it is open.
@@ -36,19 +29,14 @@ impl ColdRead {
         file: &Arc<dyn File>,
         range: Range<u64>,
     ) -> Arc<Self> {
-        let part = FilePart { disk: Arc::clone(disk), path, file: Arc::downgrade(file), range };
-        Arc::new(Self { part: Some(part), is_done: false.into() })
-    }
-
-    pub(crate) fn empty() -> Arc<Self> {
-        Arc::new(Self { part: None, is_done: false.into() })
+        let (disk, file) = (Arc::clone(disk), Arc::downgrade(file));
+        Arc::new(Self { is_done: false.into(), disk, path, file, range })
     }
 
     /// Loads the bytes, on any thread. The reader meets any error again, and reports it.
     pub fn run(&self) {
-        if let Some(FilePart { disk, path, file, range }) = &self.part
-            && let Ok(file) = file.upgrade().map_or_else(|| disk.open(path, Open::Read), Ok)
-        {
+        let Self { disk, path, file, range, .. } = self;
+        if let Ok(file) = file.upgrade().map_or_else(|| disk.open(path, Open::Read), Ok) {
             let _ = range.clone().step_by(PIECE_BYTES).try_for_each(|at| {
                 file.read_at(&mut zeroed(PIECE_BYTES.min((range.end - at) as usize)), at).map(drop)
             });

@@ -5,12 +5,13 @@
 //! subjects.
 
 use std::ops::RangeInclusive;
+use std::task::Poll;
 
 use super::Query;
 use super::lookup::Wanted;
 use super::selector::{Selector, length};
 use crate::stream::file::blocks::list::End;
-use crate::stream::meter::PauseAt;
+use crate::stream::meter::{Pause, unpaused};
 use crate::stream::subjects::stale::{bound, is_stale};
 use crate::stream::sums::{Rules, Totals};
 use crate::stream::{Count, Error, Filter, SubjectState};
@@ -30,17 +31,20 @@ impl Query<'_> {
         filter: &Filter,
         count: &mut Count,
         last: u64,
-        pause: PauseAt,
-    ) -> Result<(), Error> {
+        pause: Pause,
+    ) -> Result<Poll<()>, Error> {
         let range = count.through.saturating_add(1)..=self.last_sequence.min(last);
-        if !count.needs_scan
-            && let Some(messages) = self.count_from_totals(filter, count, &range, pause)?
-        {
-            count.complete(messages, last);
-            return Ok(());
+        if !count.needs_scan {
+            match self.count_from_totals(filter, count, &range, pause)? {
+                Poll::Pending => return Ok(Poll::Pending),
+                Poll::Ready(Some(messages)) => {
+                    count.complete(messages, last);
+                    return Ok(Poll::Ready(()));
+                }
+                Poll::Ready(None) => count.needs_scan = true,
+            }
         }
-        count.needs_scan = true;
-        self.count_blocks(filter, count, *range.end(), pause).map(|()| count.complete(0, last))
+        Ok(self.count_blocks(filter, count, *range.end(), pause)?.map(|()| count.complete(0, last)))
     }
 
     /// Counts without the blocks inside the range, if that is cheaper.
@@ -49,38 +53,35 @@ impl Query<'_> {
         filter: &Filter,
         count: &mut Count,
         range: &RangeInclusive<u64>,
-        pause: PauseAt,
-    ) -> Result<Option<u64>, Error> {
+        pause: Pause,
+    ) -> Result<Poll<Option<u64>>, Error> {
         let budget = length(range).saturating_mul(SUBJECTS_PER_MESSAGE).max(BUDGET_MIN);
         if range.is_empty() || filter.lookup_cost() > budget {
-            return Ok(range.is_empty().then_some(0));
+            return Ok(Poll::Ready(range.is_empty().then_some(0)));
         }
         if self.subjects.matches_all(filter) {
-            return self.count_all(range).map(Some);
+            return self.count_all(range).map(Some).map(Poll::Ready);
         }
         // A sum that pauses has to include the messages that arrive meanwhile.
         let (first, last) = (*range.start(), *range.end());
-        let summed = first..=if pause == PauseAt::NEVER { last } else { u64::MAX };
+        let summed = first..=if pause == Pause::Never { last } else { u64::MAX };
         let inside = self.blocks.positions(&summed).len();
         let outside = self.blocks.list.len() - inside;
         // The blocks outside are counted without a pause, because the total may change during one.
-        let wants_all = inside > outside.max(1) && (outside == 0 || pause == PauseAt::NEVER);
+        let wants_all = inside > outside.max(1) && (outside == 0 || pause == Pause::Never);
         let rules = Rules { budget, wants_all, inside: &|_, state| messages_inside(state, &summed) };
         let sums = &self.caches.sums;
-        let Some(Totals { all, after }) =
-            sums.advance((self.subjects, &self.blocks.meter), (filter, count), &rules, pause)?
-        else {
-            return Ok(None);
-        };
+        let totals = sums.advance((self.subjects, &self.blocks.meter), (filter, count), &rules, pause);
+        let Poll::Ready(Some(Totals { all, after })) = totals else { return Ok(totals.map(|_| None)) };
         let subtract = || {
             let (mut below, mut above) = (Count::after(0), Count::after(last));
             if after.is_none() {
-                self.count_blocks(filter, &mut below, first - 1, PauseAt::NEVER)?;
+                self.count_blocks(filter, &mut below, first - 1, Pause::Never).map(unpaused)?;
             }
             if last < self.last_sequence && (after.is_none() || last < *summed.end()) {
-                self.count_blocks(filter, &mut above, u64::MAX, PauseAt::NEVER)?;
+                self.count_blocks(filter, &mut above, u64::MAX, Pause::Never).map(unpaused)?;
             }
-            Ok(Some(after.unwrap_or(all).saturating_sub(below.messages + above.messages)))
+            Ok(Poll::Ready(Some(after.unwrap_or(all).saturating_sub(below.messages + above.messages))))
         };
         // A cold read would repeat all steps of the sum.
         if count.examined > 0 { self.blocks.waiting(subtract) } else { subtract() }
@@ -108,8 +109,8 @@ impl Query<'_> {
         filter: &Filter,
         count: &mut Count,
         last: u64,
-        pause: PauseAt,
-    ) -> Result<(), Error> {
+        pause: Pause,
+    ) -> Result<Poll<()>, Error> {
         let range = count.through.saturating_add(1)..=last;
         let subjects_max = RUN_SUBJECTS_MAX.min(self.blocks.positions(&range).len() * RUN_SUBJECTS_PER_BLOCK);
         let mut selector = Selector::new(*self, Wanted::Matching(filter, subjects_max), range, usize::MAX);
@@ -118,15 +119,15 @@ impl Query<'_> {
         while let Some(at) = selector.next_block(End::First) {
             if !std::mem::take(&mut is_first) {
                 count.through = self.blocks.list[at].meta.base - 1;
-                if selector.known_count(at).is_none() {
-                    self.blocks.meter.check(pause)?;
+                if selector.known_count(at).is_none() && self.blocks.meter.pauses(pause) {
+                    return Ok(Poll::Pending);
                 }
             }
             let (messages, through) = selector.count(at)?;
             count.has_many_subjects = selector.lookup.has_too_many;
             (count.messages, count.through) = (count.messages + messages, through.min(last));
         }
-        Ok(())
+        Ok(Poll::Ready(()))
     }
 }
 

@@ -1,5 +1,7 @@
 //! Finds a reader's next message, and fills its [`Lookahead`].
 
+use std::task::Poll;
+
 use super::Query;
 use super::find::{RUN_SUBJECTS_MAX, WALK_STEPS, literal};
 use super::lookup::Wanted;
@@ -7,7 +9,7 @@ use super::select::Walk;
 use super::selector::{Found, Selected, Selector};
 use crate::stream::file::blocks::list::End;
 use crate::stream::lookahead::{Known, Lookahead, Next};
-use crate::stream::meter::PauseAt;
+use crate::stream::meter::Pause;
 use crate::stream::subjects::stale::{bound, is_stale};
 use crate::stream::{Error, Filter, Message};
 
@@ -17,16 +19,17 @@ impl Query<'_> {
         filter: &Filter,
         from: &mut u64,
         mut lookahead: Option<&mut Lookahead>,
-        pause: PauseAt,
-    ) -> Result<Option<Message>, Error> {
+        pause: Pause,
+    ) -> Result<Poll<Option<Message>>, Error> {
         if *filter == Filter::All {
-            return self.blocks.next_message(*from);
+            return self.blocks.next_message(*from).map(Poll::Ready);
         }
         loop {
             let next = match lookahead.as_mut().map_or(Next::Unknown, |own| own.next(filter, from)) {
                 Next::Unknown => self.search_next(filter, from, lookahead.as_deref_mut(), pause)?,
-                known => known,
+                known => Poll::Ready(known),
             };
+            let Poll::Ready(next) = next else { return Ok(Poll::Pending) };
             let (message, after) = match next {
                 Next::At(sequence) => {
                     *from = sequence;
@@ -40,7 +43,7 @@ impl Query<'_> {
             // Without a message, it has been removed, or is damaged, which the load has reported.
             match after.filter(|_| message.is_none()) {
                 Some(after) => *from = after,
-                None => return Ok(message),
+                None => return Ok(Poll::Ready(message)),
             }
         }
     }
@@ -51,28 +54,28 @@ impl Query<'_> {
         filter: &Filter,
         from: &mut u64,
         lookahead: Option<&mut Lookahead>,
-        pause: PauseAt,
-    ) -> Result<Next, Error> {
+        pause: Pause,
+    ) -> Result<Poll<Next>, Error> {
         let (blocks, literal, mut to) = (self.blocks, literal(filter), u64::MAX);
         if let Some(literal) = literal {
-            let Some(state) = self.subjects.get(literal) else { return Ok(Next::Unknown) };
+            let Some(state) = self.subjects.get(literal) else { return Ok(Next::Unknown.into()) };
             if !is_stale(state.first) && *from <= state.first {
-                return Ok(Next::At(state.first));
+                return Ok(Next::At(state.first).into());
             }
             to = bound(state.last);
             if *from > to {
-                return Ok(Next::Unknown);
+                return Ok(Next::Unknown.into());
             }
         }
         let range = match blocks.walk_up(filter, *from, WALK_STEPS.max(filter.lookup_cost()))? {
-            Walk::Found(sequence) => return Ok(Next::At(sequence)),
-            Walk::End => return Ok(Next::Unknown),
+            Walk::Found(sequence) => return Ok(Next::At(sequence).into()),
+            Walk::End => return Ok(Next::Unknown.into()),
             Walk::Exhausted(sequence) => sequence + 1..=to,
         };
         if literal.is_none() && self.subjects.matches_all(filter) {
             let end = self.last_sequence.saturating_add(1);
             lookahead.into_iter().for_each(|own| own.set(Known::all(filter, *from, end)));
-            return Ok(Next::AnyBefore(end));
+            return Ok(Next::AnyBefore(end).into());
         }
         let wanted = literal.map_or(Wanted::Matching(filter, RUN_SUBJECTS_MAX), Wanted::Literal);
         let mut selector = Selector::new(*self, wanted, range, usize::MAX);
@@ -80,8 +83,8 @@ impl Query<'_> {
         while let Some(at) = selector.next_block(End::First) {
             if !std::mem::take(&mut is_first) {
                 *from = blocks.list[at].meta.base;
-                if selector.known_count(at).is_none() {
-                    blocks.meter.check(pause)?;
+                if selector.known_count(at).is_none() && blocks.meter.pauses(pause) {
+                    return Ok(Poll::Pending);
                 }
             }
             let found = selector.select(at)?;
@@ -90,9 +93,9 @@ impl Query<'_> {
                 lookahead.set(self.look_ahead(Known::list(filter, first), selector, at, found));
                 *from = first;
             }
-            return Ok(Next::At(first));
+            return Ok(Next::At(first).into());
         }
-        Ok(Next::Unknown)
+        Ok(Next::Unknown.into())
     }
 
     /// Lists the matches of a block, and of the following ones as far as the query has read about them.

@@ -11,7 +11,6 @@ use crate::stream::file::files::reader::{BlockReader, parse_index};
 use crate::stream::file::files::shared::CHECKPOINT;
 use crate::stream::file::format::frames::Scan;
 use crate::stream::file::format::index::Detail;
-use crate::stream::meter::PauseAt;
 use crate::stream::{Damage, Error};
 
 /// One step of a scrub.
@@ -25,19 +24,16 @@ pub(crate) struct Scrub<'a> {
 impl Scrub<'_> {
     /// See [`ReplicaStore::scrub`](crate::stream::ReplicaStore::scrub).
     pub(crate) fn run(&mut self, cursor: &mut u64, budget: &mut usize) -> Result<bool, Error> {
-        let pause = if self.blocks.may_wait.get() { PauseAt::NEVER } else { self.blocks.meter.after_step() };
-        while *budget > 0 {
+        while *budget > 0 && !self.blocks.meter.is_step_spent() {
             let at = self.blocks.position_from(*cursor);
             let Some(last) = self.blocks.list.get(at).map(|block| block.meta.last) else {
                 if !self.scrub_checkpoint(budget)? {
-                    self.blocks.meter.check(pause)?;
                     continue;
                 }
                 self.blocks.release_cursor();
                 *cursor = 0;
                 return Ok(true);
             };
-            self.blocks.meter.check(pause)?;
             match self.scrub_block(at, cursor, budget) {
                 Ok(false) => {}
                 cold @ Err(Error::Cold(_)) => return cold,

@@ -57,7 +57,7 @@ impl Prefix {
             .iter()
             .zip(blocks.list.iter())
             .for_each(|((place, _), block)| by_place[*place as usize] = Some(block));
-        let (pages, pause) = (&blocks.uncached_pages(&self.run), blocks.meter.after_step());
+        let pages = &blocks.uncached_pages(&self.run);
         let scope = Scope { run: &self.run, pages, blocks: &by_place, changed: &blocks.changed_subjects };
         let mut add = |name: &[u8], state: SubjectState| {
             // A start fills the table in the order of the runs.
@@ -71,7 +71,7 @@ impl Prefix {
             };
             while let Some(entries) = tally.advance(scope, &mut add)? {
                 blocks.meter.charge(entries + SUBJECT_COST);
-                if blocks.meter.has_reached(pause) {
+                if blocks.meter.is_step_spent() {
                     return Ok(false);
                 }
             }

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
+use std::task::Poll;
 
 use bytes::Bytes;
 
@@ -26,7 +27,7 @@ use crate::stream::file::format::chunk::Compression;
 use crate::stream::file::query::{Caches, Query};
 use crate::stream::file::recovery::{self, Opened};
 use crate::stream::file::runs::prefix::Prefix;
-use crate::stream::meter::{Meter, PauseAt};
+use crate::stream::meter::{Meter, Pause, unpaused};
 use crate::stream::subjects::SubjectIndex;
 use crate::stream::{
     Append, CheckpointDone, CheckpointJob, Count, Damage, Dropped, Error, Expiry, Filter, Lookahead,
@@ -299,7 +300,7 @@ impl StreamStore for FileStore {
     }
 
     fn next(&self, filter: &Filter, from: u64) -> Result<Option<Message>, Error> {
-        self.query().next_message(filter, &mut { from }, None, PauseAt::NEVER)
+        self.query().next_message(filter, &mut { from }, None, Pause::Never).map(unpaused)
     }
 
     fn seek(
@@ -307,12 +308,12 @@ impl StreamStore for FileStore {
         filter: &Filter,
         from: &mut u64,
         lookahead: Option<&mut Lookahead>,
-    ) -> Result<Option<Message>, Error> {
-        self.query().next_message(filter, from, lookahead, self.blocks.meter.after_step())
+    ) -> Result<Poll<Option<Message>>, Error> {
+        self.query().next_message(filter, from, lookahead, Pause::WhenSpent)
     }
 
-    fn count_on(&self, filter: &Filter, count: &mut Count, last: u64) -> Result<(), Error> {
-        self.query().count_up_to(filter, count, last, self.blocks.meter.after_step())
+    fn count_on(&self, filter: &Filter, count: &mut Count, last: u64) -> Result<Poll<()>, Error> {
+        self.query().count_up_to(filter, count, last, Pause::WhenSpent)
     }
 
     #[inline]
@@ -344,7 +345,8 @@ impl StreamStore for FileStore {
 
     fn count(&self, filter: &Filter, range: RangeInclusive<u64>) -> Result<u64, Error> {
         let mut count = Count::after(range.start().saturating_sub(1));
-        self.query().count_up_to(filter, &mut count, *range.end(), PauseAt::NEVER).map(|()| count.messages)
+        self.query().count_up_to(filter, &mut count, *range.end(), Pause::Never).map(unpaused)?;
+        Ok(count.messages)
     }
 
     fn search(&self, filter: &Filter, range: RangeInclusive<u64>, max: usize) -> Result<Matches, Error> {

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
+use jetstream::stream::Input;
 use jetstream::{Request, Token};
 
 use super::local::Local;
@@ -60,9 +61,7 @@ impl Clients {
     ) {
         if local.is_serving() {
             let token = self.requests.register(respond);
-            return local.drive(cx, |stream, outside, effects| {
-                stream.handle_request(outside, effects, token, *request)
-            });
+            return local.step(cx, Input::Request(token, *request));
         }
         let error = if local.account.is_enabled() {
             ErrorCode::CLUSTER_NOT_LEADER

@@ -1,7 +1,6 @@
 //! Lets consumers deliver, and holds output back until a quorum has confirmed the leadership.
 
 use jetstream::Token;
-use jetstream::consumer::Budget;
 use jetstream::effect::Effect;
 
 use super::Clients;
@@ -10,18 +9,14 @@ use crate::machines::shard::context::{Context, Phase};
 use crate::machines::shard::replica::local::Local;
 use crate::machines::shard::replica::stage::Stage;
 
-/// What one stream may deliver per turn, so that other streams of the shard are not starved.
-const BUDGET: Budget = Budget { messages: 2048, bytes: 4 << 20 };
-
 impl Clients {
     pub(crate) fn deliver(&self, local: &mut Local, cx: &mut Context) {
         let may_deliver = cx.phase == Phase::Running
             && !matches!(local.stage(), Stage::Draining { .. })
             && !self.is_output_held_up();
         // A memory stream commits at once, and returns here within the same turn.
-        let has_budget = may_deliver && !cx.agenda.unfinished.contains(&local.group);
-        let mut budget = if has_budget { BUDGET } else { Budget { messages: 0, bytes: 0 } };
-        let has_more = local.call(cx, |stream, outside, effects| stream.turn(outside, effects, &mut budget));
+        let may_send = may_deliver && !cx.agenda.unfinished.contains(&local.group);
+        let has_more = local.call(cx, |stream, outside, effects| stream.poll(outside, effects, may_send));
         if has_more && may_deliver {
             cx.agenda.unfinished.insert(local.group);
         }

@@ -2,6 +2,8 @@
 //!
 //! The check is skipped if the remaining replica is a follower, or if the leader changes meanwhile.
 
+use std::task::Poll;
+
 use jetstream::stream::transfer::ScrubCursor;
 
 use crate::machines::shard::context::{Context, Phase};
@@ -44,10 +46,11 @@ impl LastCopy {
         let is_damaged = |local: &Local| local.stream.damaged().is_some() || local.stream.needs_rebuild();
         match self {
             Self::Reading { cursor, was_damaged } => {
-                let is_read =
-                    local.call(cx, |stream, _, effects| cursor.advance(stream, effects, &mut { STEP_BYTES }));
+                let is_read = local.call(cx, |stream, outside, effects| {
+                    cursor.advance(stream, outside, effects, &mut { STEP_BYTES })
+                });
                 *was_damaged |= is_damaged(local);
-                if is_read {
+                if is_read == Poll::Ready(true) {
                     *self = if *was_damaged { Self::Repairing } else { Self::Verified };
                 } else if cx.phase == Phase::Running && !cursor.is_waiting() {
                     cx.agenda.applying.insert(local.group);

@@ -312,10 +312,10 @@ fn a_purge_counts_the_subjects_of_a_run_in_metered_steps() {
         }
         let mut pauses = 0;
         loop {
-            store.begin_step(true);
+            store.meter().limit(128);
             let before = work::total();
             let dropped = store.drop_blocks(N / 2).unwrap();
-            assert!(work::total() - before < 256, "a step of such small blocks has 128 entries");
+            assert!(work::total() - before < 256, "the step has 128 entries");
             match dropped {
                 Dropped::Pending => {
                     assert!(store.is_step_spent(), "it has paused early, or without charging the meter");

@@ -2,11 +2,12 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::task::Poll;
 
 use crate::Timestamp;
 use crate::disk::fault::FaultDisk;
 use crate::stream::work;
-use crate::stream::{Append, Cache, Error, Expiry, FileOptions, FileStore, Filter, Lookahead, StreamStore};
+use crate::stream::{Append, Cache, Expiry, FileOptions, FileStore, Filter, Lookahead, StreamStore};
 
 const MESSAGES: u64 = 20_000;
 /// A block has about 200 messages, which is as many as the lookahead of these tests covers.
@@ -46,10 +47,11 @@ fn indexes_read(store: &mut FileStore, filter: &Filter, readers: u64) -> usize {
     while !readers.is_empty() {
         readers.retain_mut(|(from, last, lookahead)| {
             for _ in 0..2 {
-                match store.seek(filter, from, Some(lookahead)) {
-                    Ok(Some(message)) if message.sequence <= *last => *from = message.sequence + 1,
-                    Err(Error::Cold(_)) => continue,
-                    other => return other.map(|_| false).unwrap(),
+                store.meter().limit(128);
+                match store.seek(filter, from, Some(lookahead)).unwrap() {
+                    Poll::Ready(Some(message)) if message.sequence <= *last => *from = message.sequence + 1,
+                    Poll::Pending => continue,
+                    Poll::Ready(_) => return false,
                 }
                 delivered += 1;
             }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::task::Poll;
 
 use super::check;
 use crate::Timestamp;
@@ -10,8 +11,8 @@ use crate::crypt::{Cipher, Keyring, MasterKey, SeededEntropy};
 use crate::disk::fault::{EIO, Effect, FaultDisk, Loss, Operation, Rule};
 use crate::disk::{Disk, Open};
 use crate::stream::{
-    Append, Cache, Compression, Dropped, Error, Expiry, FileOptions, FileStore, Filter, Lookahead,
-    ReplicaStore, StreamStore,
+    Append, Cache, Compression, Dropped, Expiry, FileOptions, FileStore, Filter, Lookahead, ReplicaStore,
+    StreamStore,
 };
 
 /// The subject of each live sequence.
@@ -198,11 +199,13 @@ impl Bench {
             for _ in 0..count {
                 let expected = self.model.range(*from..).find(|(_, own)| filter.matches(own.as_bytes()));
                 let found = loop {
-                    match self.store.seek(filter, from, Some(lookahead)) {
-                        Err(Error::Cold(_)) => {}
-                        found => break found.unwrap().map(|message| message.sequence),
+                    self.store.meter().limit(128);
+                    match self.store.seek(filter, from, Some(lookahead)).unwrap() {
+                        Poll::Pending => {}
+                        Poll::Ready(found) => break found.map(|message| message.sequence),
                     }
                 };
+                self.store.meter().limit(u64::MAX);
                 assert_eq!(found, expected.map(|(at, _)| *at), "{filter:?}");
                 *from = found.map_or(0, |sequence| sequence + 1);
             }
