@@ -84,10 +84,11 @@ mod tests {
 
     #[test]
     fn every_alias_of_a_listed_key_is_listed() {
+        // These are aliases only in the items of lists, which `protections` does not enter.
+        let in_lists = ["authorization", "seed", "public_key"];
         for listed in PROTECTIONS.iter().map(|(_, keys)| *keys).chain(RESTRICTIONS) {
             let keys = crate::schema::keys().filter(|key| listed.contains(&key.name));
-            // Outside a user, `authorization` is the block with the logins.
-            for alias in keys.flat_map(|key| key.aliases).filter(|alias| **alias != "authorization") {
+            for alias in keys.flat_map(|key| key.aliases).filter(|alias| !in_lists.contains(alias)) {
                 assert!(listed.contains(alias), "{alias} is missing from {listed:?}");
             }
         }
