@@ -17,7 +17,7 @@ use crate::names::PointName;
 /// A stream lists at most this many damaged sequences.
 const LISTED_DAMAGE_MAX: usize = 1000;
 
-/// The last point before a fault. Earlier releases read and write the same fields.
+/// The last point before a fault.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Loss {
     /// Its serial, index and time.

@@ -78,7 +78,7 @@ pub struct Traits {
     pub schedule: bool,
     /// It was produced by a schedule, or stops one.
     pub scheduler: bool,
-    /// It cancels the schedule of its subject, if there is one. Earlier releases ignore this flag.
+    /// It cancels the schedule of its subject, if there is one.
     pub cancels_schedule: bool,
     /// From this schedule on, interest retention removes no active schedule.
     pub keeps_schedules: bool,

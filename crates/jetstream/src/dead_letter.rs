@@ -76,7 +76,7 @@ impl DeadLetter {
         is_match.then_some(summary)
     }
 
-    /// Identifies this letter of the stream `holder`. Clients of earlier releases republish under the same id.
+    /// Identifies this letter of the stream `holder`.  Streams store the ids, so the form must not change.
     pub fn replay_id(&self, holder: &str) -> String {
         format!("{REPLAY_ID_PREFIX}{holder}:{}:{}", self.0.seq, self.0.time)
     }

@@ -160,7 +160,7 @@ pub struct ConsumerHealth {
     pub terminated: Tally,
     /// Messages whose dead letter is stored.
     pub dead_lettered: Tally,
-    /// `None` from a follower or an earlier release.
+    /// `None` from a follower.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jobs: Option<Box<Jobs>>,
     /// Worst first.

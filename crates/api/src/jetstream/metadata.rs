@@ -23,7 +23,7 @@ pub const SYNC_INTERVAL: &str = "_myelin.sync_interval";
 /// In the metadata of a consumer with an ordering key, so that a client can see that the server applies it.
 pub const ORDERING_KEY: &str = "_myelin.ordering_key";
 
-/// In the metadata of [`MQTT_MESSAGES`](super::MQTT_MESSAGES), from cluster version 4 on: the active version. A server
+/// In the metadata of [`MQTT_MESSAGES`](super::MQTT_MESSAGES): the active cluster version. A server
 /// with MQTT clients need not be a member of the JetStream cluster.
 pub const CLUSTER_VERSION: &str = "_myelin.cluster_version";
 

@@ -1,7 +1,7 @@
 //! The `myelin.dev/` metadata keys that set options, and their spellings.
 //!
 //! A key with underscores or in another letter case means the same as the proper one. It is renamed when a create or
-//! update request is decoded, so permission checks, replicas and earlier releases all see the proper key. Stored
+//! update request is decoded, so permission checks and replicas see the proper key. Stored
 //! configurations, backups and imports are never renamed: there, another spelling has no effect.
 
 use super::consumer_documents::Extension;

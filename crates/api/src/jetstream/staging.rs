@@ -87,7 +87,7 @@ pub struct ImportedConsumer {
     pub stream_seq: u64,
     /// Deliveries so far.
     pub consumer_seq: u64,
-    /// The delivery count of each unacknowledged message; zero for one that is held back. It needs cluster version 4.
+    /// The delivery count of each unacknowledged message; zero for one that is held back.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub pending: BTreeMap<u64, u32>,
     /// The same for messages that have reached `max_deliver`, and that the stream must keep.

@@ -87,7 +87,7 @@ pub(crate) struct Assignment {
     pub(crate) origin: Option<Box<Origin>>,
     /// When the stream last restarted empty or from an older copy, in Unix nanoseconds.
     pub(crate) emptied: i64,
-    /// The latest epoch that may have lost messages, and so has begun a history. It needs cluster version 4.
+    /// The latest epoch that may have lost messages, and so has begun a history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) branch: Option<Box<Branch>>,
     /// The replicas may hold different histories. All have left the group, and the one with the most messages

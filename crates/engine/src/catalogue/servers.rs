@@ -68,7 +68,7 @@ impl Profile {
 pub(crate) struct Amnesia {
     pub(crate) all: bool,
     pub(crate) groups: BTreeSet<GroupId>,
-    /// Its data belongs to another history than that of its peers. Needs cluster version 3.
+    /// Its data belongs to another history than that of its peers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_forked: bool,
 }

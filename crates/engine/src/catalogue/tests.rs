@@ -218,3 +218,26 @@ fn only_finalization_writes_records_that_the_previous_release_refuses() {
     assert!(snapshot.starts_with(br#"{"version":4,"#));
     assert_eq!(Catalogue::decode(&snapshot).unwrap().0.cluster_version(), ClusterVersion(4));
 }
+
+#[test]
+fn only_the_first_finalization_marks_the_streams_that_have_sources() {
+    let mut catalogue = Catalogue::default();
+    let sourcing = |name| StreamConfig { sources: vec![Default::default()], ..config(name, 0) };
+    create(&mut catalogue, "A", sourcing("EARLY"), &[1]);
+    create(&mut catalogue, "A", config("PLAIN", 0), &[1]);
+    let update = Command::Update { account: "A".into(), config: sourcing("EARLY").into(), assignment: None };
+    apply(&mut catalogue, &update);
+    // The last release leaves no mark in its snapshot.
+    let (early, mut snapshot) = (catalogue.early_sources(), catalogue.clone());
+    snapshot.servers.finalized = Some(ClusterVersion(6));
+    snapshot.mark_early_sources(early);
+    apply(&mut catalogue, &Command::Finalize(ClusterVersion(6)));
+    assert_eq!(catalogue, snapshot);
+
+    apply(&mut catalogue, &update);
+    create(&mut catalogue, "A", sourcing("LATE"), &[1]);
+    apply(&mut catalogue, &Command::Finalize(ClusterVersion(7)));
+    let catalogue = Catalogue::decode(&catalogue.encode(None)).unwrap().0;
+    let marks = ["EARLY", "PLAIN", "LATE"].map(|name| catalogue.get("A", name).unwrap().early_config_version);
+    assert_eq!(marks, [Some(1), None, None]);
+}

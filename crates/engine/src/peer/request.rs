@@ -39,7 +39,7 @@ pub(crate) enum Stage {
     RemovalProposed(NodeId),
     /// The catalogue has removed this server. The client hears so once its vote no longer counts.
     ServerRemoved(NodeId),
-    /// Another server has answered a `META.RESCUE`, and this one adds its refusal. Needs protocol version 3.
+    /// Another server has answered a `META.RESCUE`, and this one adds its refusal.
     RescueRefused(ApiError),
     /// A page of dead letters, on its way between their stream and those of their jobs.
     DeadLetters(Box<LetterBatch>),

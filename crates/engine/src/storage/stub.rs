@@ -8,7 +8,7 @@
 //! No command has length zero, so no other entry begins like this. Stubs never leave the server: they are expanded
 //! before Raft or the stream sees them.
 //!
-//! That form needs cluster version 4. Earlier releases referred to single payloads, each with the offset in the rest
+//! Stubs from before cluster version 4 refer to single payloads, each with the offset in the rest
 //! of the entry at which it belongs:
 //!
 //! ```text

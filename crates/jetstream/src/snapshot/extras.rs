@@ -1,6 +1,6 @@
 //! The committed state of a stream that its messages and consumers do not show.
 //!
-//! An archive has it in the field `myelin` of its state entry, which nats-server and earlier releases ignore.
+//! An archive has it in the field `myelin` of its state entry, which nats-server ignores.
 
 use std::collections::BTreeMap;
 

@@ -41,7 +41,7 @@ struct Ancestor {
     identity: String,
     /// The last sequence that the stream shares with it.
     sequence: u64,
-    /// From the last shared message to the branch. Earlier releases need it. It is [`REFETCHED`] for a mirror.
+    /// From the last shared message to the branch. A mirror without a lineage needs it. It is [`REFETCHED`] for a mirror.
     undone: Range<Timestamp>,
     /// Both sides of a fork have used these sequences. A reader among them may have followed either.
     contested: Range<u64>,

@@ -120,7 +120,7 @@ pub(crate) struct Baseline {
     pub(super) last: Option<i64>,
     /// Whether the stream had removed messages.
     pub(super) had_removed: bool,
-    /// The messages that the source skips. Earlier releases ignore this field.
+    /// The messages that the source skips.
     #[serde(default, skip_serializing_if = "Copied::is_empty")]
     pub(super) copied: Copied,
 }
@@ -132,8 +132,7 @@ impl From<State> for Baseline {
     }
 }
 
-/// By index name. An entry under the name of an origin is for the sources that are added later, and earlier releases
-/// drop it. Empty before cluster version 4.
+/// By index name. An entry under the name of an origin is for the sources that are added later.
 pub(crate) type Baselines = BTreeMap<Box<str>, Baseline>;
 
 /// The first field of an index name.
@@ -244,7 +243,7 @@ impl Positions {
         store: &dyn StreamStore,
     ) {
         let baseline = self.baselines.remove(index);
-        // Either of them shows that the cluster version allows baselines.
+        // Neither exists in a log from before cluster version 4, which has to apply as it did then.
         if baseline.is_none() && receipt.is_none() {
             return;
         }
@@ -285,7 +284,7 @@ impl Positions {
         std::mem::take(&mut self.dirty).then(|| self.encode())
     }
 
-    /// The checkpoint item; `None` without sources. The earlier origins come last, where older releases ignore them.
+    /// The checkpoint item; `None` without sources. The earlier origins come last.
     pub(crate) fn encode(&self) -> Option<Bytes> {
         let mut item = self.encode_current()?;
         for (index, position) in &self.known {

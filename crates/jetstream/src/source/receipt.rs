@@ -3,7 +3,7 @@
 //! A store that returns to an earlier disk image keeps its identity, and uses its sequences again. Only a timestamp
 //! tells the new message under a sequence from the old one. The reader sends its receipt with each request for a
 //! consumer, and the origin refuses if it never had that message. The reader also compares the receipt with every
-//! delivery that it would skip as a repeat, because an origin on nats-server or an earlier release does not check.
+//! delivery that it would skip as a repeat, because an origin on nats-server does not check.
 
 use std::sync::Arc;
 

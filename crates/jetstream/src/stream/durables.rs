@@ -20,7 +20,7 @@ pub struct Durable {
     pub id: u64,
     /// Its configuration.
     pub config: Arc<ConsumerConfig>,
-    /// Without one, it returns as a new consumer. Servers of the first release with these records ignore and drop it.
+    /// Without one, it returns as a new consumer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<Identity>,
 }

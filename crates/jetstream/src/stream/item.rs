@@ -1,7 +1,6 @@
 //! The names of a checkpoint's items, and the feature that each needs.
 //!
-//! Items hold committed state only, and have their own versions. Earlier releases ignore the positions in earlier origins
-//! at the end of `sources`.
+//! Items hold committed state only, and have their own versions.
 
 use bytes::Bytes;
 use store::stream::Items;

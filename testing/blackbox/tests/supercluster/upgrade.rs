@@ -352,6 +352,19 @@ async fn a_source_from_before_version_4_copies_nothing_again_wherever_its_first_
 }
 
 #[tokio::test]
+async fn a_source_that_is_added_to_a_stream_from_before_version_4_copies_its_backlog() {
+    let store = unpack("source-without-position.tar.gz");
+    let server = Builder::new(&myelin()).config(config(store.path(), "", "never")).start().await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "OTHER"})).await;
+    js.publish("OTHER", "backlog").await;
+    assert_eq!(js.publish("COPY", "own").await, 4);
+    let sources = json!([{"name": "ORDERS"}, {"name": "OTHER"}]);
+    js.ok("STREAM.UPDATE.COPY", json!({"name": "COPY", "subjects": ["COPY"], "sources": sources})).await;
+    js.until("STREAM.INFO.COPY", "it has the backlog", |info| info["state"]["last_seq"] == 5).await;
+}
+
+#[tokio::test]
 async fn new_stores_start_finalized() {
     let single = Builder::new(&myelin()).config(CONFIG).monitoring().start().await;
     for server in JetStreamCluster::start(&myelin(), 2).await.servers().iter().chain([&single]) {

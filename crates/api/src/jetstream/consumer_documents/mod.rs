@@ -335,7 +335,7 @@ pub struct SubjectsAckPending {
     pub subjects: u64,
     /// Messages that wait because their key is at the limit. They count as pending, not as delivered.
     pub held_back: u64,
-    /// An upper bound on the messages that could be in flight now. Followers and older servers omit it.
+    /// An upper bound on the messages that could be in flight now. Followers omit it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parallelism: Option<u64>,
     /// The limit of held-back messages is reached, so new keys wait too.

@@ -300,9 +300,7 @@ pub(super) fn reset(ctx: Ctx, outgoing: &mut Outgoing, stream: &str, name: &str)
                 }
                 _ => response::ConsumerReset::default(),
             };
-            // A mirror on an earlier release does not ask for the identity, but needs the lineage of a restored stream.
-            let is_restored = stream.config().metadata.contains_key(api::jetstream::metadata::LINEAGE);
-            if ctx.expected_identity().is_none() && !is_restored {
+            if ctx.expected_identity().is_none() {
                 return ctx.ask(&stream, request, document);
             }
             ctx.identify::<response::ConsumerReset>(stream, move |ctx, _, stream, _| {

@@ -1,4 +1,4 @@
-//! Frames that control the flow between two servers. Both have to support cluster version 3.
+//! Frames that control the flow between two servers.
 
 use multiraft::GroupId;
 use serde::{Deserialize, Serialize};

@@ -151,7 +151,7 @@ pub(crate) enum MetaFrame {
     Usage(Vec<StreamUsage>),
     /// From a stream's leader to the meta leader. Repeated until the record has a new version.
     Durables(ReplicaId, DurablesChange),
-    /// Asks for samples of the streams that the receiver leads. Needs cluster version 3.
+    /// Asks for samples of the streams that the receiver leads.
     Survey(Survey),
     /// A part of the answer, from the server `leader`.
     Samples {
@@ -252,11 +252,9 @@ pub(crate) struct Survivor {
 pub(crate) struct StreamUsage {
     pub(crate) group: GroupId,
     pub(crate) bytes: u64,
-    /// Zero from earlier releases.
-    #[serde(default)]
     pub(crate) footprint: Footprint,
     pub(crate) consumers: i64,
-    /// Absent from earlier releases, and if all consumers are in the stream's tier.
+    /// Absent if all consumers are in the stream's tier.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) consumers_by_tier: Option<ConsumersByTier>,
     pub(crate) dead_letter_writers: Vec<Arc<ConsumerConfig>>,

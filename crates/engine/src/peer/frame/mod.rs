@@ -155,9 +155,9 @@ pub(crate) enum ApiFrame {
     /// headers and body. `lengths` are those of the first two.
     Answer { account: Arc<str>, awaited: Vec<String>, lengths: [usize; 2] },
     /// The copy of a request, for clients of the system account. The data is subject, headers and body. `lengths` are
-    /// those of the first two. Servers below version 3 ignore it.
+    /// those of the first two.
     Watched { lengths: [usize; 2] },
-    /// For the meta leader. Servers below version 3 ignore it.
+    /// For the meta leader.
     Counts(Vec<ApiCounts>),
 }
 

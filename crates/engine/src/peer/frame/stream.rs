@@ -18,24 +18,24 @@ pub(crate) enum StreamFrame {
     RepairRequest { epoch: u32, first: u64, last: u64 },
     /// The data is those messages.
     Repair { epoch: u32 },
-    /// Needs protocol version 3.
+    /// Compares the replicas.
     Check(DigestFrame),
-    /// Needs protocol version 3.
+    /// Passes clients to the next leader.
     Handover(HandoverFrame),
-    /// A stepdown request has chosen the receiver as the leader of `term`. Needs protocol version 3.
+    /// A stepdown request has chosen the receiver as the leader of `term`.
     Placed { term: u64 },
-    /// The meta leader asks for a handover, to even out leaders. Needs protocol version 3.
+    /// The meta leader asks for a handover, to even out leaders.
     Rebalance {
         to: NodeId,
         #[serde(default)]
         only_if_idle: bool,
     },
     /// A direct get that a follower passes to its leader. The data is subject, reply subject and body, and `lengths`
-    /// are those of the first two. Needs protocol version 3.
+    /// are those of the first two.
     DirectGet { lengths: [usize; 2] },
-    /// The leader of a mirror says whether it answers direct gets for its origin. Needs protocol version 3.
+    /// The leader of a mirror says whether it answers direct gets for its origin.
     MirrorState { is_current: bool },
-    /// The data is reply subjects of pull requests. A server that does not know this frame ignores it.
+    /// The data is reply subjects of pull requests.
     Inboxes(InboxesFrame),
 }
 
@@ -122,7 +122,5 @@ pub(crate) struct SnapshotPoint {
     pub(crate) term: u64,
     /// An encoded `multiraft::Membership`.
     pub(crate) membership: Vec<u8>,
-    /// Zero from earlier releases.
-    #[serde(default)]
     pub(crate) footprint: Footprint,
 }

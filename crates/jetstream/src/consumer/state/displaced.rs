@@ -133,9 +133,5 @@ impl Displaced {
                 _ => {}
             }
         }
-        // A leader of an earlier release does not log the end of these waits.
-        while let Some((_, sequence)) = self.first().filter(|(end, _)| *end <= at) {
-            self.remove(sequence);
-        }
     }
 }

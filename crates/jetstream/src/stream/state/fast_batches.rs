@@ -9,9 +9,9 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::command::encode_consumer;
 
-/// The progress is logged as a command of this consumer id. No consumer has it, so earlier releases skip the command.
+/// The progress is logged as a command of this consumer id. No consumer has it.
 pub(super) const LOG_ID: u64 = u64::MAX;
-/// Batches that are remembered. A leader that logs no ends, as an earlier release, leaves some behind.
+/// Batches that are remembered. The log of an earlier release may lack their ends.
 const BATCHES_MAX: usize = 2_000;
 
 /// The committed part of a batch.

@@ -4,7 +4,7 @@
 //! chunk    version u8 | kind u8 | checksum of the previous chunk u64 | body | checksum u64
 //! basis    last sequence u64
 //! header   index | after | messages | bytes | erasures | last sequence (u64 each) | has time u8 | time i64
-//!          | erased sequence u64*, from cluster version 5 on
+//!          | erased sequence u64*
 //! ranges   (first u64 | last u64)*; a chunk without ranges ends them
 //! messages (sequence u64 | time i64 | expiry u8 [| time i64] | subject | headers | payload)*
 //! items    (name | part of the value)*; parts with the same name are joined

@@ -1,7 +1,7 @@
 //! Acks, resets and updates of consumers remove no message or option that is still needed.
 
 use api::jetstream::consumer::ConsumerAction;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use jetstream::Request;
 use jetstream::command::{Command, commands};
 use jetstream::effect::Effect;
@@ -122,6 +122,27 @@ fn only_jobs_that_ran_out_of_deliveries_count_as_exhausted() {
     bench.ack(&jobs[2], None, b"-NAK");
     fetch(&mut bench);
     assert_eq!(exhausted(&mut bench), 1);
+}
+
+/// Such a log has an ack that another consumer still waits for as an exhaustion, and any other ack removes its message.
+#[test]
+fn the_acks_in_a_log_from_before_version_4_keep_their_meaning() {
+    let mut bench = filled("workqueue");
+    put_source(&mut bench, "inbox").unwrap();
+    assert_eq!(fetch(&mut bench).len(), 3);
+    let logged = bench.log.iter().flat_map(|(_, entry)| commands(entry)).flatten();
+    let mut ids =
+        logged.filter_map(|own| if let Command::CreateConsumer { id, .. } = own { Some(id) } else { None });
+    let id = ids.next().unwrap();
+    drop(ids);
+    // After the header, message 1 is redelivered for the 2^32 - 1st time and exhausted, and message 2 is acknowledged.
+    let (bytes, mut entry) = (b"\x01\0\0\x02\x01\0\xff\xff\xff\xff\x0f\x06\x01\x03\x02\x01", BytesMut::new());
+    Command::Consumer { id, bytes }.encode(&mut entry);
+    bench.log.push((bench.stream.applied() + 1, entry.freeze()));
+    bench.restart();
+    assert_eq!((bench.stream.state().messages, exhausted(&mut bench)), (2, 0));
+    request(&mut bench, Request::DeleteConsumer { consumer: "m".into() }).unwrap();
+    assert_eq!((bench.stream.state().messages, bench.stream.state().first_sequence), (1, 3));
 }
 
 #[test]
