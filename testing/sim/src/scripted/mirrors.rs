@@ -85,11 +85,11 @@ fn the_source_of_an_emptied_work_queue_takes_jobs_only_from_one_that_had_no_work
 /// With a consumer of this filter, `left` jobs stay in the queue.
 fn resume_emptied_work_queue(filter: &str, left: u64) {
     let mut bed = Testbed::grown_around("W", json!({"retention": "workqueue"}));
-    bed.create_stream("S", 3, json!({"sources": [{"name": "W"}]}));
-    bed.run_for(2 * SECOND);
     bed.wipe(0);
     bed.start(0);
     bed.rescue_stream("W");
+    // An earlier consumer would have given the queue a record.
+    bed.create_stream("S", 3, json!({"sources": [{"name": "W"}]}));
     bed.run_for(10 * SECOND);
     let ticket = bed.publish(0, "W", 3);
     assert_eq!(bed.wait(ticket)["seq"], 1);
