@@ -77,16 +77,21 @@ pub(super) fn wait_for_minimum(cx: &Context, meta: &MetaGroup, peers: &Peers) ->
     if meta.catalogue.cluster_version() >= minimum || cx.ticks < REPORT_TICKS {
         return None;
     }
-    let outdated = peers.heard().map(|peer| &peer.hello.profile).find(|own| own.version() < minimum);
-    let remedy = match outdated {
-        Some(server) => format!(
-            "server {:?} supports only version {}; upgrade all servers to {} first, or stop all servers and start them \
+    let is_new = meta.catalogue.is_untouched();
+    let heard = peers
+        .heard()
+        .map(|peer| &peer.hello.profile)
+        .filter(|own| own.version() < minimum)
+        .map(|own| &own.name);
+    // The oldest releases exchange no heartbeats with this one. A rescue beside them would split the cluster.
+    let unheard = peers.routes.peers.iter().filter(|own| !own.speaks_frames && !is_new).map(|own| &own.name);
+    let remedy = match heard.chain(unheard).next() {
+        Some(name) => format!(
+            "server {name:?} does not support it; upgrade all servers to {} first, or stop all servers and start them \
              with this release",
-            server.name,
-            server.version(),
             ClusterVersion::LAST_RELEASE
         ),
-        None if meta.catalogue.is_untouched() => return None,
+        None if is_new => return None,
         None if meta.view().leader().is_some() => {
             "the meta leader has not granted that; start or remove the servers that are offline".to_owned()
         }
