@@ -83,11 +83,11 @@ fn stream_files(stores: &Path, name: &str) -> BTreeMap<PathBuf, Vec<u8>> {
     files.map(|file| (file.path(), std::fs::read(file.path()).unwrap())).collect()
 }
 
-/// Requires that the sources of `cluster-held3.tar.gz` take a new message, and none of the earlier ones again.
-async fn assert_not_copied_again(cluster: &JetStreamCluster) {
+/// Requires that the sources of `cluster-held3.tar.gz` on these servers take a new message, and none of the earlier ones again.
+async fn assert_not_copied_again(cluster: &JetStreamCluster, servers: &[usize]) {
     cluster.await_replicas(0, "ORDERS").await;
     assert_eq!(JetStream::connect(&cluster[0]).await.publish("orders", "new").await, 4);
-    for number in 0..3 {
+    for number in servers.iter().map(|at| [0, 2, 1][*at]) {
         let next = cluster.api(0, &format!("STREAM.MSG.GET.COPY{number}"), &json!({"seq": 4})).await;
         assert_eq!(next["message"]["data"], "bmV3", "COPY{number}");
     }
@@ -130,7 +130,7 @@ async fn a_cluster_that_is_killed_while_it_finalizes_the_minimum_opens_whole() {
         cluster.await_healthy().await;
         await_upgrade(&cluster[0], MINIMUM, "held").await;
         assert_whole(&cluster).await;
-        assert_not_copied_again(&cluster).await;
+        assert_not_copied_again(&cluster, &[0, 1, 2]).await;
     }
 }
 
@@ -190,7 +190,9 @@ async fn long_a_leader_of_the_last_release_grants_the_minimum_and_can_still_be_r
         await_upgrade(&cluster[leader], MINIMUM, "finalized").await;
         assert_whole(&cluster).await;
         if version == 3 {
-            assert_not_copied_again(&cluster).await;
+            // The last release forgets where its own sources began if it is killed before they have logged that.
+            assert_not_copied_again(&cluster, &Vec::from_iter((0..3).filter(|at| *at == new || !is_killed)))
+                .await;
         }
 
         cluster.upgrade([new], &last).await;

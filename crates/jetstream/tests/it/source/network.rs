@@ -147,10 +147,6 @@ impl Network {
         self.refresh_interest();
     }
 
-    pub(crate) fn limits(&self) -> &Limits {
-        &self.world.limits
-    }
-
     pub(crate) fn now(&self) -> i64 {
         self.world.now
     }
