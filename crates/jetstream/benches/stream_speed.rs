@@ -6,7 +6,8 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "helpers of tests")]
 
-use std::time::Instant;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use api::jetstream::consumer::{AckPolicy, ConsumerAction, ConsumerConfig};
 use api::jetstream::stream::{Storage, StreamConfig};
@@ -15,9 +16,11 @@ use jetstream::effect::Effects;
 use jetstream::facts::Identity;
 use jetstream::limits::Limits;
 use jetstream::stream::Input;
+use jetstream::stream::transfer::{self, Export, Installed, Installer};
 use jetstream::{Outside, Publish, Request, Stream, Token};
 use store::Timestamp;
-use store::stream::{MemoryStore, Recovered};
+use store::disk::os::OsDisk;
+use store::stream::{Cache, FileOptions, FileStore, MemoryStore, Recovered, StreamStore};
 
 const START: i64 = 1_767_225_600_000_000_000;
 const MESSAGES: u64 = 1_000_000;
@@ -57,9 +60,7 @@ impl Outside for World {
     }
 }
 
-/// Nanoseconds for each message.
-#[expect(clippy::disallowed_methods, reason = "a measurement reads the clock")]
-fn measure(config: &StreamConfig, headers: &Bytes, subjects: u64, consumers: u64) -> f64 {
+fn open(config: &StreamConfig, store: Box<dyn StreamStore>) -> Stream {
     let identity = Identity {
         account: "A".into(),
         name: config.name.as_str().into(),
@@ -68,8 +69,13 @@ fn measure(config: &StreamConfig, headers: &Bytes, subjects: u64, consumers: u64
         created: Timestamp(START),
         early_config_version: None,
     };
-    let store = Box::new(MemoryStore::new());
-    let mut stream = Stream::new(identity, config.clone(), store, Recovered::default()).unwrap();
+    Stream::new(identity, config.clone(), store, Recovered::default()).unwrap()
+}
+
+/// Nanoseconds for each message.
+#[expect(clippy::disallowed_methods, reason = "a measurement reads the clock")]
+fn measure(config: &StreamConfig, headers: &Bytes, subjects: u64, consumers: u64) -> f64 {
+    let mut stream = open(config, Box::new(MemoryStore::new()));
     let mut world = World::default();
     let mut effects = Effects::default();
     stream.lead(&mut world, &mut effects);
@@ -129,4 +135,85 @@ fn cost_of_a_message() {
     println!("two foreign headers: {:.0} ns", measure(&plain, &headers, 1, 0));
     let newest = StreamConfig { max_msgs_per_subject: 1, max_msgs: -1, ..plain };
     println!("newest of each of 10,000 subjects: {:.0} ns", measure(&newest, &none, 10_000, 0));
+}
+
+/// Runs work that a shard would do in one turn, and keeps the longest time.
+#[expect(clippy::disallowed_methods, reason = "a measurement reads the clock")]
+fn hold<T>(longest: &mut Duration, work: impl FnOnce() -> T) -> T {
+    let start = Instant::now();
+    let result = work();
+    *longest = start.elapsed().max(*longest);
+    result
+}
+
+/// A file stream with its driver.
+struct Replica {
+    stream: Stream,
+    world: World,
+    effects: Effects,
+    _directory: tempfile::TempDir,
+}
+
+impl Replica {
+    fn new(config: &StreamConfig) -> Self {
+        let (directory, options) =
+            (tempfile::tempdir().unwrap(), FileOptions::new(1, Arc::new(Cache::new(64 << 20))));
+        let (store, _) =
+            FileStore::open(Arc::new(OsDisk::new()), &directory.path().join("s"), options).unwrap();
+        let stream = open(config, Box::new(store));
+        Self { stream, world: World::default(), effects: Effects::default(), _directory: directory }
+    }
+
+    fn turn(&mut self) {
+        self.stream.poll(&mut self.world, &mut self.effects, true);
+        if !self.effects.proposal.is_empty() {
+            let (index, entry) = (self.stream.applied() + 1, self.effects.proposal.split().freeze());
+            self.stream.apply(&mut self.world, &mut self.effects, index, &entry);
+        }
+        self.effects.queue.clear();
+    }
+
+    fn checkpoint(&mut self, longest: &mut Duration) {
+        let done = hold(longest, || self.stream.checkpoint()).unwrap()();
+        hold(longest, || self.stream.checkpoint_done(done)).unwrap();
+    }
+}
+
+/// `IDS` in the environment changes the size. The second snapshot replaces a full window.
+#[test]
+#[ignore = "a measurement"]
+fn longest_step_of_a_snapshot() {
+    let ids: u64 = std::env::var("IDS").map_or(4_000_000, |ids| ids.parse().unwrap());
+    let config = r#"{"name":"S","subjects":["s"],"num_replicas":1,"duplicate_window":60000000000}"#;
+    let config: StreamConfig = serde_json::from_str(config).unwrap();
+    let (mut leader, mut follower) = (Replica::new(&config), Replica::new(&config));
+    leader.stream.lead(&mut leader.world, &mut leader.effects);
+    for (name, ids) in [("new follower", 0..ids), ("lagging follower", ids..ids + TURN)] {
+        for id in ids.clone() {
+            let headers = format!("NATS/1.0\r\nNats-Msg-Id: {id}\r\n\r\n").into();
+            let publish = Publish { subject: "s".into(), reply: None, headers, payload: Bytes::new() };
+            leader.stream.step(&mut leader.world, &mut leader.effects, Input::Publish(publish));
+            if id % TURN == 0 {
+                leader.turn();
+            }
+        }
+        leader.turn();
+        assert_eq!(leader.stream.state().messages, ids.end);
+        let ([mut pin, mut step, mut checkpoint], mut steps) = ([Duration::ZERO; 3], 0);
+        leader.checkpoint(&mut checkpoint);
+        let basis = transfer::basis(&follower.stream);
+        let mut export = hold(&mut pin, || Export::pin(&mut leader.stream, &basis)).unwrap();
+        while let Some(chunk) = export.read(512 << 10).unwrap() {
+            let mut installed = Installed::Step;
+            while installed == Installed::Step {
+                follower.turn();
+                let mut installer =
+                    Installer::new(&mut follower.stream, &mut follower.world, &mut follower.effects);
+                (installed, steps) = (hold(&mut step, || installer.install(&chunk)).unwrap(), steps + 1);
+            }
+        }
+        follower.checkpoint(&mut checkpoint);
+        assert_eq!(follower.stream.items(), leader.stream.items());
+        println!("{name}: pin {pin:.1?}, longest of {steps} steps {step:.1?}, checkpoint {checkpoint:.1?}");
+    }
 }

@@ -63,6 +63,8 @@ pub enum Effect {
     AnswerForOrigin(bool),
     /// Run this read in the background, unless its reader is gone. Give the stream a turn afterwards in either case.
     Read(Weak<ColdRead>, Priority),
+    /// Drop this in the background, because freeing it takes long.
+    Free(Box<dyn std::fmt::Debug + std::marker::Send>),
     /// Take a checkpoint, so that unused files can be removed.
     Checkpoint,
     /// A message was erased. A checkpoint must overwrite it in its block, and the log must drop it.

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
+use bytes::Bytes;
+
 use super::{Append, Damage, Error, Items};
 use crate::Timestamp;
 
@@ -49,7 +51,13 @@ pub trait ReplicaStore {
     /// Sets the last sequence and timestamp. Only a store without messages can go back.
     fn set_last(&mut self, sequence: u64, timestamp: Option<Timestamp>) -> Result<(), Error>;
 
-    /// Makes the next checkpoint start from these items instead of the previous checkpoint's.
+    /// An item that the next checkpoint starts from, if the store keeps items.
+    fn item(&self, _name: &str) -> Option<Bytes> {
+        None
+    }
+
+    /// Makes the next checkpoint start from these items instead of the previous checkpoint's. A value that came from
+    /// [`Self::item`] is not compared again.
     fn replace_items(&mut self, _items: Items) {}
 
     /// A replicated store keeps unreadable messages and fails reads of them with [`Error::AwaitsRepair`].

@@ -105,11 +105,12 @@ pub(super) fn receive_chunk(
         session.point = session.point.take().or(point);
         session.received.insert(number, data);
         replicas.cx.catch_ups.stalls.remove(&group);
-        advance(replicas, group);
+        // A turn can receive a whole window of chunks, and each may take a step.
+        replicas.cx.agenda.applying.insert(group);
     }
 }
 
-/// Installs the chunks that are next in order, and ends a complete session.
+/// Takes a step of installing the chunks that are next in order, and ends a complete session.
 pub(super) fn advance(replicas: &mut Replicas, group: GroupId) {
     if replicas.with(group, install_chunks) == Some(true) {
         finish_session(replicas, group);
@@ -174,6 +175,7 @@ fn install_chunks(replica: &mut Replica, cx: &mut Context) -> bool {
         }
         let is_complete = installed == Installed::Snapshot;
         (session.next, session.idle_ticks, session.is_complete) = (session.next + 1, 0, is_complete);
+        let has_next = session.received.contains_key(&session.next);
         let (leader, ack) =
             (session.leader, StreamFrame::ChunkAck { session: session.id, next: session.next });
         cx.send((group, leader), Lane::Control, ack, b"");
@@ -183,6 +185,10 @@ fn install_chunks(replica: &mut Replica, cx: &mut Context) -> bool {
         }
         replica.check_health(cx);
         replica.local.touch(cx);
+        if has_next {
+            cx.agenda.applying.insert(group);
+            break;
+        }
     }
     false
 }

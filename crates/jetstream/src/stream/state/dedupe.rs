@@ -22,6 +22,7 @@ use bytes::Bytes;
 use hashbrown::DefaultHashBuilder;
 use sha2::{Digest as _, Sha256};
 use store::Timestamp;
+use store::stream::Meter;
 
 use self::index::Index;
 use self::records::{Records, SEEN_BYTES, Seen};
@@ -36,6 +37,8 @@ const EXPIRE_PER_INSERT: usize = 64;
 const EXPIRE_PER_TIMEOUT: usize = 4096;
 /// How long expired ids may stay in memory, so that one timeout frees many.
 const EXPIRE_WITHIN: Duration = Duration::from_secs(1);
+/// The charge for indexing an id, which misses the CPU cache a few times.
+const INDEX_WORK: usize = 4;
 /// Disk space per id. A checkpoint stores each record twice, and the old file remains while a new one is written.
 const ID_DISK_BYTES: u64 = 4 * SEEN_BYTES as u64;
 
@@ -154,18 +157,37 @@ impl Dedupe {
 
     /// Replaces the ids with those of these runs, of which the oldest comes first. False if one cannot be read.
     pub(crate) fn restore(&mut self, runs: &[&Bytes]) -> bool {
-        let index = Index::with_capacity(runs.iter().map(|run| run.len() / SEEN_BYTES).sum());
-        *self = Self { index, ..Self::new(self.window) };
-        for run in runs {
-            if !run.len().is_multiple_of(SEEN_BYTES) {
+        *self = Self::new(self.window);
+        let (is_readable, meter) = (runs.iter().all(|run| self.add_run(run)), Meter::default());
+        while !self.index_runs(&meter) {}
+        is_readable
+    }
+
+    /// Adds the next run to a new window, which is not usable before [`Self::index_runs`]. False if it cannot be read.
+    pub(crate) fn add_run(&mut self, run: &Bytes) -> bool {
+        if !run.len().is_multiple_of(SEEN_BYTES) {
+            return false;
+        }
+        // After the loss of a checkpoint record, runs can overlap.
+        let (newest, all) = (self.newest(), run.chunks_exact(SEEN_BYTES).map(Seen::decode));
+        let known = all.take_while(|seen| seen.sequence <= newest).count();
+        self.records.push_run(run.slice(known * SEEN_BYTES..));
+        self.runs.push_back(self.newest());
+        true
+    }
+
+    /// Indexes the ids of the added runs until the meter ends the step. Returns true once none is left.
+    pub(crate) fn index_runs(&mut self, meter: &Meter) -> bool {
+        while self.index.len() < self.records.len() {
+            if self.index.add_bucket_for(self.records.len()) {
+                meter.charge(1);
+            } else {
+                self.add_to_index(self.records.get(self.index.len()).digest);
+                meter.charge(INDEX_WORK);
+            }
+            if meter.is_step_spent() {
                 return false;
             }
-            // After the loss of a checkpoint record, runs can overlap.
-            let (newest, all) = (self.newest(), run.chunks_exact(SEEN_BYTES).map(Seen::decode));
-            let known = all.clone().take_while(|seen| seen.sequence <= newest).count();
-            self.records.push_run(run.slice(known * SEEN_BYTES..));
-            all.skip(known).for_each(|seen| self.add_to_index(seen.digest));
-            self.runs.push_back(self.newest());
         }
         true
     }

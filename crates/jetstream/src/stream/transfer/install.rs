@@ -2,19 +2,24 @@
 //!
 //! Messages change as chunks arrive. Configuration, consumers and the applied index change together with the
 //! last chunk. A checkpoint in between holds a mixture of both states and is marked as installing.
+//!
+//! Removals, messages and the index of the message ids take as many steps as they need.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
-use store::stream::{Damage, Dropped, Error as StoreError, Filter, Items, MemoryStore, Meter, Recovered};
+use store::stream::{
+    Damage, Dropped, Error as StoreError, Filter, Items, MemoryStore, Meter, Recovered, StreamStore,
+};
 
 use super::wire::{self, Chunk, Header, Kind};
 use super::{InstallError, Malformed, Transfer};
 use crate::effect::{Effect, Effects};
 use crate::outside::Outside;
 use crate::stream::Stream;
-use crate::stream::state::Unsaved;
+use crate::stream::item::IDS_PREFIX;
+use crate::stream::state::{Dedupe, Unsaved};
 
 /// The most that a checkpoint record can hold.
 const ITEMS_BYTES_MAX: usize = u32::MAX as usize;
@@ -24,7 +29,7 @@ const PREFETCH: usize = 32;
 /// How far [`Installer::install`] got.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Installed {
-    /// One step of the chunk's removals. The same chunk must be passed again.
+    /// One step of the chunk's work. The same chunk must be passed again.
     Step,
     /// The whole chunk.
     Chunk,
@@ -50,6 +55,9 @@ pub(super) struct Receiving {
     expected: u64,
     items: BTreeMap<Box<str>, Vec<u8>>,
     items_bytes: usize,
+    /// The runs of message ids that have moved from `items` into `ids`.
+    runs: Items,
+    ids: Dedupe,
 }
 
 /// Describes the messages of this replica, so that a sender can leave them out.
@@ -126,10 +134,9 @@ impl<'a> Installer<'a> {
             Kind::Header => Installed::Chunk,
             Kind::Ranges if chunk.body.is_empty() => self.end_ranges(&mut receiving)?,
             Kind::Ranges => self.install_ranges(&mut receiving, chunk.body)?,
-            Kind::Messages => {
-                self.install_messages(&receiving.header, chunk.body).map(|()| Installed::Chunk)?
-            }
+            Kind::Messages => self.install_messages(&receiving.header, chunk.body)?,
             Kind::Items => receiving.add_items(chunk.body).map(|()| Installed::Chunk)?,
+            Kind::End if !receiving.load_ids(&*self.stream.state.store)? => Installed::Step,
             Kind::End => {
                 return self.complete_install(*receiving).map(|()| Installed::Snapshot);
             }
@@ -138,7 +145,9 @@ impl<'a> Installer<'a> {
         if installed == Installed::Chunk {
             (receiving.previous, receiving.offset) = (chunk.checksum, 0);
         }
-        self.stream.transfer.receiving = Some(receiving);
+        if let Some(abandoned) = self.stream.transfer.receiving.replace(receiving) {
+            self.effects.push(Effect::Free(abandoned));
+        }
         Ok(installed)
     }
 
@@ -175,6 +184,8 @@ impl<'a> Installer<'a> {
             expected: 0,
             items,
             items_bytes: 0,
+            runs: Items::new(),
+            ids: Dedupe::default(),
         }))
     }
 
@@ -268,18 +279,26 @@ impl<'a> Installer<'a> {
         Ok(Installed::Chunk)
     }
 
-    fn install_messages(&mut self, header: &Header, body: &[u8]) -> Result<(), InstallError> {
+    fn install_messages(&mut self, header: &Header, body: &[u8]) -> Result<Installed, InstallError> {
         let messages = wire::messages(body)?;
         if messages.last().is_some_and(|last| last.sequence > header.last_sequence) {
             return Err(Malformed::Content.into());
         }
         let held = self.stream.state.store.state().last_sequence;
         let known = messages.partition_point(|message| message.sequence <= held);
-        for batch in messages[known..].chunks(PREFETCH) {
-            self.stream.state.store.expect(&mut batch.iter().map(|message| message.subject));
-            batch.iter().try_for_each(|message| self.stream.state.store.append(*message))?;
+        let store = &mut self.stream.state.store;
+        for (number, batch) in messages[known..].chunks(PREFETCH).enumerate() {
+            if number > 0 && store.is_step_spent() {
+                return Ok(Installed::Step);
+            }
+            store.expect(&mut batch.iter().map(|message| message.subject));
+            for message in batch {
+                store.append(*message)?;
+                let bytes = (message.headers.len() + message.payload.len()) as u64;
+                store.meter().spend(Meter::ITEM + Meter::cost_of_bytes(bytes));
+            }
         }
-        Ok(())
+        Ok(Installed::Chunk)
     }
 
     fn complete_install(&mut self, receiving: Receiving) -> Result<(), InstallError> {
@@ -292,8 +311,9 @@ impl<'a> Installer<'a> {
         }
         let items: Items = receiving.items.into_iter().map(|(name, value)| (name, value.into())).collect();
         self.stream.state.store.set_last(header.last_sequence, header.last_timestamp)?;
+        self.stream.state.store.replace_items(items.clone().into_iter().chain(receiving.runs).collect());
         let recovered = Recovered { applied: header.index, items, ..Recovered::default() };
-        self.reopen(recovered, header.erasures)
+        self.reopen(recovered, Some(receiving.ids), header.erasures)
     }
 
     /// Ends an install that can never complete, in a rescue. The stream keeps the messages that it has, with
@@ -306,12 +326,17 @@ impl<'a> Installer<'a> {
             damage,
             returned: Vec::new(),
         };
-        self.reopen(recovered, self.stream.transfer.erasures)
+        self.stream.state.store.replace_items(recovered.items.clone());
+        self.reopen(recovered, None, self.stream.transfer.erasures)
     }
 
-    /// Reopens the stream on its store as if `recovered` were its checkpoint.
-    fn reopen(&mut self, recovered: Recovered, erasures: u64) -> Result<(), InstallError> {
-        self.stream.state.store.replace_items(recovered.items.clone());
+    /// Reopens the stream on its store as if `recovered` were its checkpoint. `ids` has the message ids that it leaves out.
+    fn reopen(
+        &mut self,
+        recovered: Recovered,
+        ids: Option<Dedupe>,
+        erasures: u64,
+    ) -> Result<(), InstallError> {
         // The items say what is lost now.
         self.stream.state.store.lost_subjects_mut().map(std::mem::take);
         let mut ctx = self.stream.context(self.outside, self.effects);
@@ -331,6 +356,11 @@ impl<'a> Installer<'a> {
             InstallError::Diverged(error.to_string())
         })?;
         let old = std::mem::replace(self.stream, new);
+        if let Some(mut ids) = ids {
+            ids.set_window(self.stream.config().duplicate_window.duration());
+            self.stream.state.dedupe = ids;
+        }
+        self.effects.push(Effect::Free(Box::new((old.state.dedupe, old.state.schedules))));
         self.stream.state.facts.replicated = old.state.facts.replicated;
         self.stream.health.stopped = old.health.stopped;
         self.stream.source_ids = old.source_ids;
@@ -351,6 +381,24 @@ impl<'a> Installer<'a> {
 }
 
 impl Receiving {
+    /// Builds the deduplication window from the received items. Returns false if it needs another step.
+    fn load_ids(&mut self, store: &dyn StreamStore) -> Result<bool, Malformed> {
+        let first = Box::<str>::from(IDS_PREFIX);
+        for (name, run) in self.items.extract_if(first.., |name, _| name.starts_with(IDS_PREFIX)) {
+            // Sharing a run that the store has spares the last step its comparison.
+            let run = store.item(&name).filter(|own| *own == run).unwrap_or_else(|| run.into());
+            if !self.ids.add_run(&run) {
+                return Err(Malformed::Content);
+            }
+            store.meter().spend(Meter::ITEM + Meter::cost_of_bytes(run.len() as u64));
+            self.runs.insert(name, run);
+            if store.is_step_spent() {
+                return Ok(false);
+            }
+        }
+        Ok(self.ids.index_runs(store.meter()))
+    }
+
     fn add_items(&mut self, mut body: &[u8]) -> Result<(), Malformed> {
         self.items_bytes += body.len();
         if self.items_bytes > ITEMS_BYTES_MAX {

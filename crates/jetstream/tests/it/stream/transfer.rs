@@ -11,10 +11,9 @@ use jetstream::facts::StreamFacts;
 use jetstream::stream::transfer::{self, Export, ExportError, InstallError, Installed, Installer};
 use jetstream::{Request, Stream};
 use store::disk::fault::{FaultDisk, Loss};
-use store::stream::Meter;
-use store::stream::{Cache, FileOptions, FileStore, MemoryStore, Recovered};
+use store::stream::{Cache, FileOptions, FileStore, MemoryStore, Meter, Recovered};
 
-use crate::stream::harness::{Bench, World, content_digest};
+use crate::stream::harness::{Bench, World, block, content_digest};
 use crate::stream::model::{Random, config, facts, step};
 
 /// Messages that one step of an install may remove.
@@ -182,6 +181,78 @@ fn a_snapshot_and_the_log_after_it_give_the_state_of_the_leader() {
         }
     }
     assert!(completed > 50, "only {completed} transfers completed");
+}
+
+fn publish_ids(bench: &mut Bench, ids: std::ops::Range<u64>) {
+    for id in ids {
+        bench.publish("s.a", block(&[&format!("Nats-Msg-Id: {id}")]), Bytes::new(), None);
+        if id % 100 == 0 {
+            bench.settle();
+        }
+    }
+    bench.settle();
+}
+
+/// Installs a snapshot in small steps. Returns the work of each step.
+fn install_in_turns(leader: &mut Bench, follower: &mut Bench) -> Vec<u64> {
+    let mut export = Export::pin(&mut leader.stream, &transfer::basis(&follower.stream)).unwrap();
+    let mut steps = Vec::new();
+    follower.world.limits.server.turn_work = 32 * Meter::ITEM;
+    while let Some(chunk) = export.read(512 << 10).unwrap() {
+        let mut installed = Installed::Step;
+        while installed == Installed::Step {
+            follower.settle();
+            let before = follower.stream.store().meter().spent();
+            installed = Installer::new(&mut follower.stream, &mut follower.world, &mut follower.effects)
+                .install(&chunk)
+                .unwrap();
+            steps.push(follower.stream.store().meter().spent() - before);
+        }
+    }
+    assert_eq!(follower.stream.items(), leader.stream.items());
+    follower.log.clone_from(&leader.log);
+    steps
+}
+
+#[test]
+fn ten_times_the_messages_and_ids_take_more_steps_to_install_but_no_larger_ones() {
+    for limit in [1, -1] {
+        let [few, many] = [400, 4000].map(|ids| {
+            let mut leader = Bench::with(&format!(r#""duplicate_window":60000000000,"max_msgs":{limit}"#));
+            for first in (0..ids).step_by(200) {
+                publish_ids(&mut leader, first..first + 200);
+                leader.checkpoint();
+            }
+            let mut follower = Bench::follower(leader.config.clone());
+            let steps = install_in_turns(&mut leader, &mut follower);
+            follower.stream.lead(&mut follower.world, &mut follower.effects);
+            publish_ids(&mut follower, 0..ids + 1);
+            assert_eq!(follower.stream.state().last_sequence, ids + 1);
+            // Each id costs an item to index, and each message one to append.
+            let items = if limit == 1 { ids } else { 2 * ids };
+            assert!(steps.iter().sum::<u64>() >= items * Meter::ITEM, "the work was not charged");
+            (steps.len(), steps.into_iter().max().unwrap())
+        });
+        assert!(many.0 > 5 * few.0 && many.1 <= few.1 + few.1 / 2, "{few:?} {many:?}");
+    }
+}
+
+#[test]
+fn a_snapshot_shares_the_ids_that_the_receiver_has_saved_and_leaves_the_old_ones_to_the_driver() {
+    let mut leader = Bench::with(r#""duplicate_window":60000000000"#);
+    let mut follower = Bench::follower(leader.config.clone());
+    let [first, second] = [0..300, 300..400].map(|ids| {
+        publish_ids(&mut leader, ids);
+        leader.checkpoint();
+        install_in_turns(&mut leader, &mut follower);
+        assert!(follower.settle().iter().any(|effect| matches!(effect, Effect::Free(_))));
+        follower.checkpoint();
+        follower.stream.items().remove("ids/000000000000012c").unwrap()
+    });
+    assert_eq!(first.as_ptr(), second.as_ptr());
+    follower.restart();
+    publish_ids(&mut follower, 0..401);
+    assert_eq!(follower.stream.state().last_sequence, 401);
 }
 
 #[test]

@@ -129,6 +129,7 @@ impl Replica {
                 self.subscriber(cx).update_fallback(cx);
             }
             Effect::Read(read, priority) => cx.spawn_read(self.local.group, read, priority),
+            Effect::Free(garbage) => cx.shared.host.spawn(Box::new(move || drop(garbage))),
             Effect::Checkpoint => self.begin_checkpoint(cx),
             Effect::Erased => {
                 if self.local.is_durable() {

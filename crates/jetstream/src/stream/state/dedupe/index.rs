@@ -27,11 +27,18 @@ pub(super) struct Index {
 }
 
 impl Index {
-    /// An empty index with the buckets for this many entries, which then move no other.
-    pub(super) fn with_capacity(entries: usize) -> Self {
-        let mut index = Self::default();
-        (0..buckets_min(entries)).for_each(|_| index.buckets.push_back(0));
-        index
+    pub(super) fn len(&self) -> usize {
+        self.links.len()
+    }
+
+    /// Gives an empty index one more of the buckets for this many entries, which then move no other. Returns false if it
+    /// has them all, or is not empty.
+    pub(super) fn add_bucket_for(&mut self, entries: usize) -> bool {
+        let is_lacking = self.links.len() == 0 && self.buckets.len() < buckets_min(entries);
+        if is_lacking {
+            self.buckets.push_back(0);
+        }
+        is_lacking
     }
 
     /// The allocated bytes.

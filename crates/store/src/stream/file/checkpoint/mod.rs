@@ -98,6 +98,7 @@ impl Checkpoints {
         removed.into_iter().for_each(|name| self.set_item(name, None));
         for (name, value) in items {
             match self.items.get_mut(&name) {
+                Some(old) if std::ptr::eq(&raw const **old, &raw const *value) => {}
                 // The stream's state shares the new allocation, so the old one would be a second copy.
                 Some(old) if *old == value => *old = value,
                 _ => self.set_item(name, Some(value)),

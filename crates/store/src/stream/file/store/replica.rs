@@ -2,6 +2,8 @@
 
 use std::ops::RangeInclusive;
 
+use bytes::Bytes;
+
 use super::FileStore;
 use crate::Timestamp;
 use crate::stream::file::blocks::block::IndexLocation;
@@ -34,6 +36,10 @@ impl ReplicaStore for FileStore {
         }
         (self.last_sequence, self.last_timestamp) = (sequence, timestamp);
         Ok(())
+    }
+
+    fn item(&self, name: &str) -> Option<Bytes> {
+        self.checkpoints.items.get(name).cloned()
     }
 
     fn replace_items(&mut self, items: Items) {
