@@ -36,6 +36,7 @@ pub use base::slow::SlowWatch;
 pub use base::wal_batch::{Batch, SYNC_BUCKETS, WalStats};
 pub use directory::{AccountEntry, ApiCounters, ConsumerEntry, Directory, StreamEntry};
 pub use handle::{Engine, MachineBuilder, Opened};
+pub use machines::api::Operation as ApiOperation;
 pub use machines::backups::LAST_BACKUP_MAX;
 pub use machines::wal_writer::WalWriter;
 pub use peer::cluster::{

@@ -378,37 +378,32 @@ pub(super) const ROWS: &[Row] = &[
 
 #[cfg(test)]
 mod tests {
+    use engine::ApiOperation as Operation;
+
     use super::ROWS;
 
     /// The API operations without a row, and the reason.
-    const UNMEASURED: [(&[&str], &str); 3] = [
-        (&["STREAM.CANCEL_MOVE", "ACCOUNT.STREAM.CANCEL_MOVE"], "they only delete the new replicas"),
+    const UNMEASURED: [(&[Operation], &str); 3] = [
         (
-            &["STREAM.RESCUE", "SERVER.RESCUE", "SERVER.REMOVE"],
+            &[Operation::StreamCancelMove, Operation::AccountStreamCancelMove],
+            "they only delete the new replicas",
+        ),
+        (
+            &[Operation::StreamRescue, Operation::ServerRescue, Operation::ServerRemove],
             "they follow the loss of a server, and copy like STREAM.PEER.REMOVE",
         ),
-        (&["META"], "they concern only the meta group"),
+        (
+            &[Operation::MetaLeaderStepdown, Operation::MetaRescue, Operation::MetaUpgradeFinalize],
+            "they concern only the meta group",
+        ),
     ];
 
     #[test]
     fn every_api_operation_has_a_row_or_a_reason() {
-        let sources = [
-            include_str!("../../../../crates/engine/src/machines/api/mod.rs"),
-            include_str!("../../../../crates/engine/src/machines/api/cluster.rs"),
-        ];
-        let arms = sources.iter().flat_map(|source| source.lines()).filter(|line| line.contains("=>"));
-        let patterns =
-            arms.flat_map(|arm| arm.split("[\"").skip(1)).filter_map(|rest| rest.split(']').next());
-        let operations =
-            Vec::from_iter(patterns.map(|own| Vec::from_iter(own.split('"').step_by(2)).join(".")));
-        assert!(operations.len() > 40, "the API's match arms were not found: {operations:?}");
-        for operation in operations {
-            // A few arms only pass a family of operations on.
-            let is_family = ["BACKUP", "ACCOUNT.STREAM"].contains(&&*operation);
-            let has_row = is_family || ROWS.iter().any(|row| row.name.split(' ').next() == Some(&operation));
-            let has_reason =
-                UNMEASURED.iter().flat_map(|own| own.0).any(|start| operation.starts_with(start));
-            assert!(has_row || has_reason, "{operation} needs a row");
+        for operation in Operation::ALL {
+            let has_row = ROWS.iter().any(|row| row.name.split(' ').next() == Some(operation.name()));
+            let has_reason = UNMEASURED.iter().any(|(operations, _)| operations.contains(operation));
+            assert!(has_row != has_reason, "{} needs either a row or a reason", operation.name());
         }
     }
 }

@@ -10,6 +10,7 @@ use api::jetstream::response::{self, Body};
 use multiraft::NodeId;
 
 use super::context::Ctx;
+use super::operation::{Call, Operation};
 use super::{continuous_backup, digest, refusal, removal_log, rescue};
 use crate::base::host::Outgoing;
 use crate::peer::cluster::{consumer_replicas, peer_id};
@@ -31,52 +32,56 @@ fn submit<T: Body + Send + 'static>(
 }
 
 /// Requests about one stream.
-pub(super) fn stream_request(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str]) {
+pub(super) fn stream_request(ctx: Ctx, outgoing: &mut Outgoing, call: Call<'_>) {
+    let [name, consumer] = call.names();
     let remove = |name, peer: String, change: fn(String) -> StreamChange| match peer.is_empty() {
         true => Err(ErrorCode::BAD_REQUEST.into()),
         false => Ok(ctx.stream_change(name, change(peer))),
     };
-    match *tokens {
-        ["STREAM", "LEADER", "STEPDOWN", name] => {
+    match call.operation {
+        Operation::StreamLeaderStepdown => {
             step_down(ctx, outgoing, name, None, response::StreamLeaderStepdown::done())
         }
-        ["CONSUMER", "LEADER", "STEPDOWN", name, consumer] => {
+        Operation::ConsumerLeaderStepdown => {
             step_down(ctx, outgoing, name, Some(consumer), response::ConsumerLeaderStepdown::done());
         }
-        ["STREAM", "PEER", "REMOVE", name] => {
+        Operation::StreamPeerRemove => {
             let change = ctx
                 .required_body()
                 .and_then(|RemovePeer { peer }| remove(name, peer, StreamChange::RemovePeer));
             submit(ctx, outgoing, change, response::StreamRemovePeer::done());
         }
-        ["STREAM", "PEER", "EVACUATE", name] => {
+        Operation::StreamPeerEvacuate => {
             let change = ctx
                 .required_body()
                 .and_then(|EvacuatePeer { peer }| remove(name, peer, StreamChange::EvacuatePeer));
             submit(ctx, outgoing, change, response::StreamEvacuatePeer::done());
         }
-        ["CONSUMER", "PEER", "REMOVE", name, consumer] => {
+        Operation::ConsumerPeerRemove => {
             let peer = ctx.required_body().map(|request::ConsumerRemovePeer { peer }| peer);
             let result = peer.and_then(|peer| remap_consumer(&ctx, name, consumer, &peer));
             ctx.answer::<response::ConsumerRemovePeer>(outgoing, result);
         }
-        ["CONSUMER", "PEER", "EVACUATE", name, consumer] => {
+        Operation::ConsumerPeerEvacuate => {
             let peer = ctx.required_body().map(|request::ConsumerEvacuatePeer { peer }| peer);
             let result = peer.and_then(|peer| remap_consumer(&ctx, name, consumer, &peer));
             ctx.answer::<response::ConsumerEvacuatePeer>(outgoing, result);
         }
-        ["STREAM", "CANCEL_MOVE", name] => {
+        Operation::StreamCancelMove => {
             let account = Arc::clone(&ctx.request.account.name);
             move_stream(ctx, outgoing, &account, name, Ok(StreamChange::CancelMove));
         }
-        ["ACCOUNT", "STREAM", "MOVE", account, name] if ctx.may_move(account) => {
-            let change = ctx.body().map(StreamChange::Move);
+        Operation::AccountStreamMove | Operation::AccountStreamCancelMove => {
+            let [account, name] = call.names();
+            if !ctx.may_move(account) {
+                return ctx.ignore();
+            }
+            let is_move = call.operation == Operation::AccountStreamMove;
+            let change =
+                if is_move { ctx.body().map(StreamChange::Move) } else { Ok(StreamChange::CancelMove) };
             move_stream(ctx, outgoing, account, name, change);
         }
-        ["ACCOUNT", "STREAM", "CANCEL_MOVE", account, name] if ctx.may_move(account) => {
-            move_stream(ctx, outgoing, account, name, Ok(StreamChange::CancelMove))
-        }
-        ["STREAM", "RESCUE", name] => {
+        Operation::StreamRescue => {
             let change = ctx.stream_change(name, StreamChange::Rescue);
             submit(ctx, outgoing, Ok(change), response::StreamRemovePeer::done());
         }
@@ -125,21 +130,32 @@ fn step_down<T: Body + Send + 'static>(
 }
 
 /// Requests in the system account, which has no streams of its own.
-pub(super) fn system_request(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str]) {
+pub(super) fn system_request(ctx: Ctx, outgoing: &mut Outgoing, path: &str) {
     let refused = ErrorCode::NOT_ENABLED_FOR_ACCOUNT.into();
     let either = |name: String, id: String| if id.is_empty() { name } else { id };
+    let Some(call) = Call::parse(path) else {
+        if path.starts_with("ACCOUNT.") || continuous_backup::is_request(path) {
+            return ctx.ignore();
+        }
+        return ctx.answer::<response::System>(outgoing, Err(refused));
+    };
     let is_administration = matches!(
-        tokens,
-        ["ACCOUNT", _, ..]
-            | ["META", "LEADER", "STEPDOWN"]
-            | ["META", "RESCUE"]
-            | ["SERVER", "REMOVE" | "EVACUATE" | "RESCUE"]
+        call.operation,
+        Operation::AccountPurge
+            | Operation::AccountStreamMove
+            | Operation::AccountStreamCancelMove
+            | Operation::MetaLeaderStepdown
+            | Operation::MetaRescue
+            | Operation::ServerRemove
+            | Operation::ServerEvacuate
+            | Operation::ServerRescue
     );
-    match *tokens {
-        ["INFO"] => ctx.answer::<response::AccountInfo>(outgoing, Err(refused)),
-        ["ACCOUNT", "PURGE", account] if ctx.meets_level() => purge_account(ctx, account),
-        ["SERVER", "DIGEST", account, name] => digest::start(ctx, outgoing, account, name),
-        ["META", "UPGRADE", "FINALIZE"] => {
+    let [account, name] = call.names();
+    match call.operation {
+        Operation::Info => ctx.answer::<response::AccountInfo>(outgoing, Err(refused)),
+        Operation::AccountPurge if ctx.meets_level() => purge_account(ctx, account),
+        Operation::ServerDigest => digest::start(ctx, outgoing, account, name),
+        Operation::MetaUpgradeFinalize => {
             // A server that waits for its minimum names that version. Every leader proposes it before anything else.
             let body: serde_json::Value =
                 serde_json::from_slice(&ctx.request.message.payload).unwrap_or_default();
@@ -148,32 +164,34 @@ pub(super) fn system_request(ctx: Ctx, outgoing: &mut Outgoing, tokens: &[&str])
             let change = if is_earlier { Change::Barrier } else { Change::FinalizeUpgrade };
             submit(ctx, outgoing, Ok(change), response::MetaUpgradeFinalize::done());
         }
-        ["BACKUP", verb] => continuous_backup::request(ctx, outgoing, verb),
+        Operation::BackupInfo | Operation::BackupCreate | Operation::BackupRestore => {
+            continuous_backup::request(ctx, outgoing, call.operation)
+        }
         _ if !is_administration => ctx.answer::<response::System>(outgoing, Err(refused)),
         _ if !ctx.shared.config.clustered => ctx.ignore(),
-        _ if !ctx.meets_level() => {
-            refusal::refuse(ctx, outgoing, tokens, ErrorCode::REQUIRED_API_LEVEL.into())
-        }
-        ["META", "LEADER", "STEPDOWN"] => {
+        _ if !ctx.meets_level() => refusal::refuse_path(ctx, outgoing, ErrorCode::REQUIRED_API_LEVEL.into()),
+        Operation::MetaLeaderStepdown => {
             let change = ctx.lax_body().map(|LeaderStepdown { placement }| Change::StepDown(placement));
             submit(ctx, outgoing, change, response::MetaLeaderStepdown::done());
         }
-        ["META", "RESCUE"] => rescue::request(ctx, outgoing),
-        ["SERVER", "REMOVE"] => match ctx.required_body() {
+        Operation::MetaRescue => rescue::request(ctx, outgoing),
+        Operation::ServerRemove => match ctx.required_body() {
             Ok(ServerRemove { server, peer_id }) => remove_server(ctx, either(server, peer_id)),
             Err(error) => ctx.answer::<response::MetaServerRemove>(outgoing, Err(error)),
         },
-        ["SERVER", "EVACUATE"] => {
+        Operation::ServerEvacuate => {
             let change = ctx.required_body().map(|ServerEvacuate { server, peer_id, temporary }| {
                 Change::EvacuateServer { server: either(server, peer_id), is_temporary: temporary }
             });
             submit(ctx, outgoing, change, response::MetaServerEvacuate::done());
         }
-        ["SERVER", "RESCUE"] => {
+        Operation::ServerRescue => {
             let change = ctx.required_body().map(Change::RescueServer);
             submit(ctx, outgoing, change, response::MetaServerRemove::done());
         }
-        ["ACCOUNT", "STREAM", ..] => stream_request(ctx, outgoing, tokens),
+        Operation::AccountStreamMove | Operation::AccountStreamCancelMove => {
+            stream_request(ctx, outgoing, call)
+        }
         _ => ctx.ignore(),
     }
 }

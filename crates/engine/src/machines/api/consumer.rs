@@ -9,6 +9,7 @@ use api::jetstream::stream::{Retention, Storage};
 use jetstream::{Request, Response};
 
 use super::context::Ctx;
+use super::operation::Operation;
 use super::removal_log;
 use crate::base::host::Outgoing;
 use crate::directory::{ConsumerEntry, StreamEntry};
@@ -52,8 +53,8 @@ fn read(ctx: &Ctx, stream: &str) -> Result<CreateConsumerRequest, ApiError> {
 }
 
 /// The error in the body of a create request, which nats-server reports before a missing API level.
-pub(super) fn unreadable_create(ctx: &Ctx, tokens: &[&str]) -> Option<ApiError> {
-    let ["CONSUMER", "CREATE" | "DURABLE", ..] = tokens else { return None };
+pub(super) fn unreadable_create(ctx: &Ctx, operation: Operation) -> Option<ApiError> {
+    let (Operation::ConsumerCreate | Operation::ConsumerDurableCreate) = operation else { return None };
     ctx.body::<CreateConsumerRequest>().err()
 }
 

@@ -7,17 +7,23 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::response::Body;
 
 use super::context::Ctx;
+use super::operation::Operation;
 use crate::base::host::Outgoing;
 use crate::runtime::input::{BackupInput, BackupRequest, Respond};
 
-pub(super) fn request(ctx: Ctx, outgoing: &mut Outgoing, verb: &str) {
-    match verb {
-        "INFO" => submit(ctx, outgoing, Ok(()), |(), respond| BackupRequest::Info(respond)),
-        "CREATE" => {
+/// Whether the path has the form of a backup request, even of an unknown one.
+pub(super) fn is_request(path: &str) -> bool {
+    path.strip_prefix("BACKUP.").is_some_and(|verb| !verb.contains('.'))
+}
+
+pub(super) fn request(ctx: Ctx, outgoing: &mut Outgoing, operation: Operation) {
+    match operation {
+        Operation::BackupInfo => submit(ctx, outgoing, Ok(()), |(), respond| BackupRequest::Info(respond)),
+        Operation::BackupCreate => {
             let body = ctx.required_body();
             submit(ctx, outgoing, body, BackupRequest::Create);
         }
-        "RESTORE" => {
+        Operation::BackupRestore => {
             let body = ctx.required_body().map(Box::new);
             submit(ctx, outgoing, body, BackupRequest::Restore);
         }

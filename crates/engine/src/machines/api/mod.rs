@@ -11,6 +11,7 @@ mod continuous_backup;
 mod dead_letters;
 mod digest;
 mod list;
+mod operation;
 mod problems;
 mod refusal;
 mod removal;
@@ -38,6 +39,8 @@ use crate::runtime::advisory;
 use crate::runtime::input::{ApiInput, Change, Task};
 use crate::runtime::shared::Shared;
 use context::Ctx;
+use operation::Call;
+pub use operation::Operation;
 use route::Route;
 
 /// How often waiting requests are routed again without a reason to.
@@ -181,16 +184,18 @@ impl Api {
             _ => {}
         }
         let path = ctx.request.itinerary.path.clone();
-        let tokens: Vec<&str> = path.split('.').collect();
+        let call = Call::parse(&path);
         let refused = if ctx.request.account.is_system && ctx.request.is_health_check() {
             return self.lists.begin(ctx, outgoing, self.now);
         } else if ctx.request.account.is_system {
-            return cluster::system_request(ctx, outgoing, &tokens);
-        } else if let ["BACKUP", _] = *tokens {
+            return cluster::system_request(ctx, outgoing, &path);
+        } else if continuous_backup::is_request(&path) {
             let error =
                 ErrorCode::STREAM_GENERAL.because("backup requests need a user of the system account");
             return ctx.answer::<api::jetstream::response::System>(outgoing, Err(error));
-        } else if refusal::needs_cluster(&tokens) && !self.shared.config.clustered {
+        } else if call.is_some_and(|call| refusal::needs_cluster(call.operation))
+            && !self.shared.config.clustered
+        {
             ErrorCode::CLUSTER_REQUIRED
         } else if !ctx.request.account.is_enabled() {
             if self.shared.host.has_leafnodes(&ctx.request.account.name) {
@@ -201,61 +206,59 @@ impl Api {
         } else if let Some(name) = ctx.request.probed_stream().map(str::to_owned) {
             return stream::answer_probe(ctx, outgoing, &name);
         } else if !ctx.meets_level() {
-            let error = consumer::unreadable_create(&ctx, &tokens);
-            return refusal::refuse(
+            let error = call.and_then(|call| consumer::unreadable_create(&ctx, call.operation));
+            return refusal::refuse_path(
                 ctx,
                 outgoing,
-                &tokens,
                 error.unwrap_or_else(|| ErrorCode::REQUIRED_API_LEVEL.into()),
             );
+        } else if let Some(call) = call {
+            return self.account_request(ctx, call);
         } else {
-            return self.account_request(ctx, &tokens);
+            return ctx.ignore();
         };
-        refusal::refuse(ctx, outgoing, &tokens, refused.into());
+        refusal::refuse_path(ctx, outgoing, refused.into());
     }
 
-    fn account_request(&mut self, ctx: Ctx, tokens: &[&str]) {
+    fn account_request(&mut self, ctx: Ctx, call: Call<'_>) {
         let outgoing = &mut *self.outgoing;
-        match *tokens {
-            ["INFO"] => list::account_info(ctx, outgoing),
-            ["STREAM", "CREATE", name] => stream::create(ctx, outgoing, name),
-            ["STREAM", "UPDATE", name] => stream::update(ctx, outgoing, name),
-            ["STREAM", "NAMES"] => list::stream_names(ctx, outgoing),
-            ["STREAM", "LIST"] | ["PROBLEMS"] => self.lists.begin(ctx, outgoing, self.now),
-            ["STREAM", "INFO", name] => stream::info(ctx, outgoing, name),
-            ["STREAM", "DELETE", name] => stream::delete(ctx, outgoing, name),
-            ["STREAM", "PURGE", name] => stream::purge(ctx, outgoing, name),
-            ["STREAM", "MSG", "GET", name] | ["STREAM", "MSG", "DELETE", name]
+        let [stream, name] = call.names();
+        match call.operation {
+            Operation::Info => list::account_info(ctx, outgoing),
+            Operation::StreamCreate => stream::create(ctx, outgoing, stream),
+            Operation::StreamUpdate => stream::update(ctx, outgoing, stream),
+            Operation::StreamNames => list::stream_names(ctx, outgoing),
+            Operation::StreamList | Operation::Problems => self.lists.begin(ctx, outgoing, self.now),
+            Operation::StreamInfo => stream::info(ctx, outgoing, stream),
+            Operation::StreamDelete => stream::delete(ctx, outgoing, stream),
+            Operation::StreamPurge => stream::purge(ctx, outgoing, stream),
+            Operation::StreamMsgGet | Operation::StreamMsgDelete
                 if ctx.request.dead_letter_action().is_some() =>
             {
-                dead_letters::begin(ctx, outgoing, name)
+                dead_letters::begin(ctx, outgoing, stream)
             }
-            ["STREAM", "MSG", "GET", name] => stream::get_message(ctx, outgoing, name),
-            ["STREAM", "MSG", "DELETE", name] => stream::delete_message(ctx, outgoing, name),
-            ["STREAM", "IMPORT", name] => stream::import(ctx, outgoing, name),
-            ["STREAM", "SNAPSHOT", name] => backup::begin(ctx, outgoing, name, &mut self.transfers),
-            ["STREAM", "RESTORE", name] => restore::begin(ctx, outgoing, name, &mut self.transfers),
-            ["CONSUMER", "CREATE", stream] => consumer::create(ctx, outgoing, stream, None, None),
-            ["CONSUMER", "CREATE", stream, name] => consumer::create(ctx, outgoing, stream, Some(name), None),
-            ["CONSUMER", "CREATE", stream, name, ref filter @ ..] => {
-                consumer::create(ctx, outgoing, stream, Some(name), Some(&filter.join(".")));
+            Operation::StreamMsgGet => stream::get_message(ctx, outgoing, stream),
+            Operation::StreamMsgDelete => stream::delete_message(ctx, outgoing, stream),
+            Operation::StreamImport => stream::import(ctx, outgoing, stream),
+            Operation::StreamSnapshot => backup::begin(ctx, outgoing, stream, &mut self.transfers),
+            Operation::StreamRestore => restore::begin(ctx, outgoing, stream, &mut self.transfers),
+            Operation::ConsumerCreate => {
+                consumer::create(ctx, outgoing, stream, call.arguments[1], call.arguments[2])
             }
-            ["CONSUMER", "DURABLE", "CREATE", stream, name] => {
-                consumer::create_durable(ctx, outgoing, stream, name)
-            }
-            ["CONSUMER", "NAMES", stream] => consumer::names(ctx, outgoing, stream),
+            Operation::ConsumerDurableCreate => consumer::create_durable(ctx, outgoing, stream, name),
+            Operation::ConsumerNames => consumer::names(ctx, outgoing, stream),
             // Unlike a single nats-server, its cluster has an empty list for an unknown stream.
-            ["CONSUMER", "LIST", stream] if self.shared.config.clustered && ctx.stream(stream).is_err() => {
+            Operation::ConsumerList if self.shared.config.clustered && ctx.stream(stream).is_err() => {
                 let page = Paged { total: 0, offset: 0, limit: LIST_LIMIT };
                 ctx.answer(outgoing, Ok(ConsumerList { page, ..ConsumerList::default() }));
             }
-            ["CONSUMER", "LIST", stream] => consumer::list(ctx, outgoing, stream),
-            ["CONSUMER", "INFO", stream, name] => consumer::info(ctx, outgoing, stream, name),
-            ["CONSUMER", "DELETE", stream, name] => consumer::delete(ctx, outgoing, stream, name),
-            ["CONSUMER", "PAUSE", stream, name] => consumer::pause(ctx, outgoing, stream, name),
-            ["CONSUMER", "UNPIN", stream, name] => consumer::unpin(ctx, outgoing, stream, name),
-            ["CONSUMER", "RESET", stream, name] => consumer::reset(ctx, outgoing, stream, name),
-            _ => cluster::stream_request(ctx, outgoing, tokens),
+            Operation::ConsumerList => consumer::list(ctx, outgoing, stream),
+            Operation::ConsumerInfo => consumer::info(ctx, outgoing, stream, name),
+            Operation::ConsumerDelete => consumer::delete(ctx, outgoing, stream, name),
+            Operation::ConsumerPause => consumer::pause(ctx, outgoing, stream, name),
+            Operation::ConsumerUnpin => consumer::unpin(ctx, outgoing, stream, name),
+            Operation::ConsumerReset => consumer::reset(ctx, outgoing, stream, name),
+            _ => cluster::stream_request(ctx, outgoing, call),
         }
     }
 
