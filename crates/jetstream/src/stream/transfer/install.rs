@@ -223,6 +223,9 @@ impl<'a> Installer<'a> {
         if receiving.reconciled == 0 && !erase {
             return self.remove_oldest(receiving, up_to);
         }
+        if store.is_step_spent() {
+            return Ok(false);
+        }
         let mut up_to = receiving.gap_cursor.take().unwrap_or(up_to);
         while up_to > receiving.reconciled
             && let Some(sequence) = store.last(&Filter::All, up_to)?
