@@ -96,6 +96,12 @@ impl Catalogue {
         self.servers.finalized.unwrap_or_default()
     }
 
+    fn finalize(&mut self, version: ClusterVersion) {
+        let early = self.early_sources();
+        self.servers.finalized = self.servers.finalized.max(Some(version));
+        self.mark_early_sources(early);
+    }
+
     /// The streams whose sources may never have logged where they began, each with its `config_version`. Sources do that
     /// from cluster version 4 on, the first with a finalization.
     pub(crate) fn early_sources(&self) -> Vec<(GroupId, u64)> {
@@ -255,9 +261,7 @@ impl Catalogue {
                 None
             }
             Command::Finalize(version) => {
-                let early = self.early_sources();
-                self.servers.finalized = self.servers.finalized.max(Some(version));
-                self.mark_early_sources(early);
+                self.finalize(version);
                 None
             }
             Command::ReplaceMetaReplica { node } => {

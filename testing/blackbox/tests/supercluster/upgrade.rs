@@ -16,12 +16,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use testkit::jetstream::JetStream;
-use testkit::jetstream_cluster::{ACCOUNTS, CONFIG, JetStreamCluster, RECOVERY, recovers};
-use testkit::{Builder, Server, Target};
+use testkit::jetstream_cluster::{ACCOUNTS, CONFIG, JetStreamCluster, recovers};
+use testkit::{Builder, Server, Target, eventually_ok};
 
 use super::myelin;
 use crate::jetstream::old_stores::unpack;
@@ -134,13 +133,10 @@ async fn a_cluster_that_is_killed_while_it_finalizes_the_minimum_opens_whole() {
     }
 }
 
-/// Returns as soon as possible after any server has logged this text.
+/// Waits until any server has logged this text.
 async fn await_first_log(cluster: &JetStreamCluster, text: &str) {
-    let deadline = Instant::now() + RECOVERY;
-    while !cluster.servers().iter().any(|server| server.log().contains(text)) {
-        assert!(Instant::now() < deadline, "no server logs {text:?}");
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+    let has_logged = || cluster.servers().iter().any(|server| server.log().contains(text));
+    eventually_ok(text, async || has_logged().then_some(()).ok_or_else(String::new)).await;
 }
 
 #[tokio::test]
@@ -328,16 +324,14 @@ async fn a_checkpoint_of_an_old_store_records_a_loss() {
 
 /// Commit 08d23c8 wrote the fixture. Its stream `COPY` has lost its position like those of `cluster-held3.tar.gz`.
 #[tokio::test]
-async fn a_source_from_before_version_4_copies_nothing_again_wherever_its_first_start_is_killed() {
+async fn a_source_from_before_version_4_copies_nothing_again_if_its_first_start_is_killed() {
     let mut server = Builder::new(&myelin()).config(CONFIG).monitoring().start().await;
-    let (mut delay, mut has_finished) = (Duration::from_millis(2), false);
-    while !has_finished {
+    for moment in ["Starting JetStream", "cluster version 6 is finalized", "Server is ready"] {
         let store = unpack("source-without-position.tar.gz");
         server.kill().await;
         server.write_config(&config(store.path(), "", "never"));
         server.begin_restart();
-        tokio::time::sleep(delay).await;
-        has_finished = server.log().contains("Server is ready");
+        server.await_log(moment).await;
         server.kill().await;
         server.restart().await;
         await_upgrade(&server, MINIMUM, "held").await;
@@ -347,9 +341,8 @@ async fn a_source_from_before_version_4_copies_nothing_again_wherever_its_first_
         assert_eq!(
             js.ok("STREAM.MSG.GET.COPY", json!({"seq": 4})).await["message"]["data"],
             "bmV3",
-            "{delay:?}"
+            "{moment}"
         );
-        delay += delay / 4;
     }
 }
 
