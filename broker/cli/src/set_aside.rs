@@ -97,7 +97,8 @@ fn list(store: &SetAside) -> Outcome {
 fn export(store: &SetAside, id: &str, directory: Option<&Path>) -> Outcome {
     let (mut stream, damage) = store.open(id)?;
     let (image, expected) = (Image::of_remains(&mut stream)?, stream.state().messages);
-    let earlier = stream.last_loss().map(|_| "it had lost messages before it was set aside".to_owned());
+    let earlier =
+        stream.view().last_loss().map(|_| "it had lost messages before it was set aside".to_owned());
     let mut reader = Reader { stream, image, count: 0 };
     match directory {
         Some(directory) => write_backup(&mut reader, directory)?,

@@ -39,7 +39,7 @@ pub struct Capture {
     /// The sequence and timestamp of the newest message up to [`Previous::probe`].
     pub(crate) probed: Option<(u64, Timestamp)>,
     pub(crate) snapshot: Box<dyn Snapshot>,
-    /// See [`Stream::last_loss`].
+    /// See `View::last_loss`.
     pub(crate) last_loss: Option<u64>,
     /// The ascending sequences that the stream's info lists as lost. The caller sets them if [`Self::has_damage`].
     pub damaged: Vec<u64>,
@@ -55,7 +55,7 @@ pub struct Capture {
 }
 
 impl Capture {
-    /// Captures a stream that is between two log entries. `emptied` is as for [`Stream::lineage`].
+    /// Captures a stream that is between two log entries. `emptied` is as for `View::lineage`.
     pub fn new(
         stream: &mut Stream,
         emptied: i64,
@@ -75,18 +75,18 @@ impl Capture {
             bytes
         });
         let mut extras = backup::extras(stream);
-        extras.lineage = Some(stream.lineage(emptied));
+        extras.lineage = Some(stream.view().lineage(emptied));
         Ok(Self {
             time,
             index: stream.applied(),
             probed: message.map(|message| (message.sequence, message.timestamp)),
             snapshot,
-            last_loss: stream.last_loss(),
+            last_loss: stream.view().last_loss(),
             damaged: Vec::new(),
             earlier,
-            digest: stream.digest(),
+            digest: stream.view().digest(),
             config: (**stream.config()).clone(),
-            state: stream.committed_api_state(),
+            state: stream.view().committed_api_state(),
             sources: backup::source_positions(stream),
             extras,
             consumers: consumers.collect(),

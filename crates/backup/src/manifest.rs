@@ -58,7 +58,7 @@ pub struct Manifest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) loss: Option<Loss>,
     pub(crate) epoch: Epoch,
-    /// `Stream::digest`, which shows whether anything has changed.
+    /// `View::digest`, which shows whether anything has changed.
     pub(crate) digest: u64,
     pub(crate) consumers: Vec<(String, ConsumerDocument)>,
     /// The serial, index and time of its [base](crate::base). The stored lists are then differences from it.

@@ -63,7 +63,7 @@ pub enum Request {
     },
     /// The stream's lineage, for the response to a mirror or source.
     Lineage {
-        /// The argument of `Stream::lineage`.
+        /// The argument of `View::lineage`.
         emptied: i64,
         /// The headers of the reader's request, which name the last message that it has received.
         headers: Bytes,

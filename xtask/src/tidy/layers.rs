@@ -29,7 +29,20 @@ const STREAM_LAYERS: &[&[&str]] = &[
     &["context", "usage"],
     &["read"],
     &["leader"],
-    &["apply", "branch", "checkpoint", "durables", "input", "restore", "role", "transfer", "turn"],
+    &["view"],
+    &[
+        "apply",
+        "branch",
+        "checkpoint",
+        "durables",
+        "input",
+        "recovery",
+        "restore",
+        "role",
+        "setting",
+        "transfer",
+        "turn",
+    ],
     &["backup"],
 ];
 

@@ -48,7 +48,7 @@ pub(crate) struct Footprint {
 
 impl Footprint {
     pub(crate) fn of(stream: &Stream) -> Self {
-        Self { bytes: stream.state().bytes, memory: stream.memory_bytes() }
+        Self { bytes: stream.state().bytes, memory: stream.view().memory_bytes() }
     }
 
     /// What it takes beyond a copy that is partly there.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use api::jetstream::stream::Storage as StorageType;
 use jetstream::stream::facts::Identity;
-use jetstream::stream::{OpenError, Stream};
+use jetstream::stream::{OpenError, Setting, Stream};
 use multiraft::GroupId;
 use store::Timestamp;
 use store::crypt::Keyring;
@@ -168,7 +168,7 @@ impl Storage {
         let mut stream = Stream::new(self.identity(asset), Arc::clone(&asset.config), store, recovered)?;
         // This reads the first message, which a shard would otherwise do for many streams in one turn.
         stream.store().first_timestamp();
-        stream.set_replicated(hints.is_replicated);
+        stream.set(Setting::Replicated(hints.is_replicated));
         Ok((stream, damage))
     }
 

@@ -97,7 +97,7 @@ impl Image {
         });
         Self {
             config: (**stream.config()).clone(),
-            state: stream.api_state(),
+            state: stream.view().api_state(),
             extras: extras(stream).with_sources(stream.config(), source_positions(stream)),
             snapshot,
             next: 0,

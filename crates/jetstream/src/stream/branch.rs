@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use store::Timestamp;
 use store::stream::Filter;
 
-use super::Stream;
 use super::state::Unsaved;
+use super::{Stream, View};
 use crate::consumer::AckTokens;
 use crate::effect::Effects;
 use crate::outside::Outside;
@@ -43,38 +43,10 @@ pub struct Rival {
     pub early_message: (u64, i64),
 }
 
-impl Stream {
+impl View<'_> {
     /// The stream's history. `emptied` is as for [`Lineage::initial`].
     pub fn lineage(&self, emptied: i64) -> Lineage {
         self.state.lineages.current(self.facts(), emptied)
-    }
-
-    /// Begins a new history after the last message. No log entry has this change, so the driver must take a checkpoint,
-    /// and copy the other replicas from this one.
-    pub fn branch(&mut self, outside: &mut dyn Outside, effects: &mut Effects, branch: &Branch) {
-        self.finish_apply(outside, effects);
-        let (state, old, began) = (self.state(), self.lineage(branch.emptied), Timestamp(branch.began));
-        let new = match self.config().mirror {
-            // It fetches the lost messages again, under the same sequences.
-            Some(_) => old.branch(began, u64::MAX, None),
-            None => old
-                .branch(began, state.last_sequence, Some(state.last_timestamp.unwrap_or_default()))
-                .with_contested(self.find_contested(&branch.rivals)),
-        };
-        self.state.lineages.own = Some(Box::new(new));
-        self.state.history.note_content();
-        self.state.checkpoints.mark(Unsaved::Metadata);
-    }
-
-    /// Whether an ack is for a message that this history never had. Its sequence may name another one.
-    pub(super) fn is_from_another_history(&self, ack: AckTokens) -> bool {
-        let (sequence, time) = (ack.stream_sequence, Timestamp(ack.timestamp.cast_signed()));
-        // A history begins with a term, so only a message from before this one needs the read.
-        if !self.leader.as_ref().is_some_and(|leader| (REAL_TIME_MIN..leader.since).contains(&time)) {
-            return false;
-        }
-        let stored = self.store().state();
-        stored.last_sequence < sequence || contradicts(self.store(), sequence, time)
     }
 
     /// The sequence and timestamp of the last message before `time`. Zero if there is none, or it cannot be read.
@@ -91,6 +63,17 @@ impl Stream {
         self.store().sequence_at(time).map_or(0, |next| next.saturating_sub(1))
     }
 
+    /// Whether an ack is for a message that this history never had. Its sequence may name another one.
+    pub(super) fn is_from_another_history(&self, ack: AckTokens) -> bool {
+        let (sequence, time) = (ack.stream_sequence, Timestamp(ack.timestamp.cast_signed()));
+        // A history begins with a term, so only a message from before this one needs the read.
+        if !self.leader.as_ref().is_some_and(|leader| (REAL_TIME_MIN..leader.since).contains(&time)) {
+            return false;
+        }
+        let stored = self.store().state();
+        stored.last_sequence < sequence || contradicts(self.store(), sequence, time)
+    }
+
     /// The sequences under which a rival has other messages.
     fn find_contested(&self, rivals: &[Rival]) -> Range<u64> {
         let contested = rivals.iter().map(|&Rival { last_sequence, early_message: (sequence, time) }| {
@@ -100,4 +83,42 @@ impl Stream {
         let both = |one: Range<u64>, other: Range<u64>| one.start.max(other.start)..one.end.max(other.end);
         contested.filter(|range| !range.is_empty()).reduce(both).unwrap_or_default()
     }
+}
+
+impl Stream {
+    /// Begins a new history after the last message. No log entry has this change, so the driver must take a checkpoint,
+    /// and copy the other replicas from this one.
+    pub fn branch(&mut self, outside: &mut dyn Outside, effects: &mut Effects, branch: &Branch) {
+        self.finish_apply(outside, effects);
+        let (state, old, began) =
+            (self.state(), self.view().lineage(branch.emptied), Timestamp(branch.began));
+        let new = match self.config().mirror {
+            // It fetches the lost messages again, under the same sequences.
+            Some(_) => old.branch(began, u64::MAX, None),
+            None => old
+                .branch(began, state.last_sequence, Some(state.last_timestamp.unwrap_or_default()))
+                .with_contested(self.view().find_contested(&branch.rivals)),
+        };
+        self.state.lineages.own = Some(Box::new(new));
+        self.state.history.note_content();
+        self.state.checkpoints.mark(Unsaved::Metadata);
+    }
+}
+
+/// Begins a new history after the last message. No log entry has this change, so the driver must take a checkpoint,
+/// and copy the other replicas from this one.
+pub fn begin_history(stream: &mut Stream, outside: &mut dyn Outside, effects: &mut Effects, branch: &Branch) {
+    stream.finish_apply(outside, effects);
+    let (state, old, began) =
+        (stream.state(), stream.view().lineage(branch.emptied), Timestamp(branch.began));
+    let new = match stream.config().mirror {
+        // It fetches the lost messages again, under the same sequences.
+        Some(_) => old.branch(began, u64::MAX, None),
+        None => old
+            .branch(began, state.last_sequence, Some(state.last_timestamp.unwrap_or_default()))
+            .with_contested(stream.view().find_contested(&branch.rivals)),
+    };
+    stream.state.lineages.own = Some(Box::new(new));
+    stream.state.history.note_content();
+    stream.state.checkpoints.mark(Unsaved::Metadata);
 }

@@ -2,8 +2,8 @@
 
 use store::stream::{CheckpointDone, CheckpointJob, Error as StoreError, Items, OpenPart};
 
-use super::Stream;
 use super::item::Item;
+use super::{Stream, View};
 
 /// Names the durable state that covers a stream's log. The WAL stores it as a number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,7 +20,7 @@ impl From<CheckpointId> for u64 {
     }
 }
 
-impl Stream {
+impl View<'_> {
     /// Whether the stream consists of its configuration only, with nothing pending. It then needs no checkpoint.
     pub fn is_bare(&self) -> bool {
         self.state.history.is_bare() && !self.facts().replicated && !self.is_unsettled()
@@ -39,11 +39,16 @@ impl Stream {
         self.state.lacks_checkpoint()
     }
 
-    /// Makes the next checkpoint free the space that the store's `reclaimable_bytes` reports.
-    pub fn request_compaction(&mut self, is_urgent: bool) {
-        self.state.store.request_compaction(is_urgent);
+    /// All checkpoint items of the committed state. With the same messages, `new` rebuilds the stream from them.
+    pub fn items(&self) -> Items {
+        let mut items = self.state.items();
+        let loss = self.health.last_loss.export(self.state.applied, &*self.state.store);
+        items.extend(loss.map(|loss| (Item::Loss.name(), loss)));
+        items
     }
+}
 
+impl Stream {
     /// See [`StreamStore::release_open_part`](store::stream::StreamStore::release_open_part).
     pub fn release_open_part(&mut self, part: OpenPart) -> Result<(), StoreError> {
         self.state.store.release_open_part(part)
@@ -55,7 +60,7 @@ impl Stream {
             return Err(StoreError::Failed { reason: failure.reason.to_string() });
         }
         assert!(!self.is_applying(), "the state of a partly applied entry must not be saved");
-        if self.needs_rebuild() {
+        if self.view().needs_rebuild() {
             return Err(StoreError::Failed {
                 reason: "this replica lost data and must be rebuilt".to_owned(),
             });
@@ -67,13 +72,5 @@ impl Stream {
     /// Takes the result of a checkpoint's job.
     pub fn checkpoint_done(&mut self, done: Result<CheckpointDone, StoreError>) -> Result<(), StoreError> {
         self.state.store.finish_checkpoint(done)
-    }
-
-    /// All checkpoint items of the committed state. With the same messages, `new` rebuilds the stream from them.
-    pub fn items(&self) -> Items {
-        let mut items = self.state.items();
-        let loss = self.health.last_loss.export(self.state.applied, &*self.state.store);
-        items.extend(loss.map(|loss| (Item::Loss.name(), loss)));
-        items
     }
 }

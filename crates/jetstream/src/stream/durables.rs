@@ -8,7 +8,7 @@ use std::sync::Arc;
 use api::jetstream::consumer::ConsumerConfig;
 use serde::{Deserialize, Serialize};
 
-use super::Stream;
+use super::{Stream, View};
 use crate::consumer::Identity;
 use crate::effect::Effects;
 use crate::outside::Outside;
@@ -25,7 +25,7 @@ pub struct Durable {
     pub identity: Option<Identity>,
 }
 
-impl Stream {
+impl View<'_> {
     /// The durable consumer with this name.
     pub fn durable(&self, name: &str) -> Option<Durable> {
         let id = self.consumer_number(name)?;
@@ -38,7 +38,9 @@ impl Stream {
     pub fn has_lost(&self, durable: &Durable) -> bool {
         durable.id >= self.state.consumers.next_id() && self.consumer(&durable.config.durable_name).is_none()
     }
+}
 
+impl Stream {
     /// Creates those of the recorded durables that the stream has lost. The driver calls it directly after
     /// [`Self::lead`], so that they exist before the first message, and only if its record is complete.
     pub fn restore_durables<'a>(
@@ -48,12 +50,30 @@ impl Stream {
         recorded: impl Iterator<Item = &'a Durable>,
     ) {
         self.state.facts.has_durable_record = true;
-        let mut lost = Vec::from_iter(recorded.filter(|durable| self.has_lost(durable)));
+        let mut lost = Vec::from_iter(recorded.filter(|durable| self.view().has_lost(durable)));
         lost.sort_unstable_by_key(|durable| durable.id);
         if let Some((leader, mut ctx)) = self.as_leader(outside, effects) {
             lost.into_iter().for_each(|durable| {
                 leader.restore_durable(&mut ctx, durable.id, &durable.config, durable.identity)
             });
         }
+    }
+}
+
+/// Creates those of the recorded durables that the stream has lost. The driver calls it directly after
+/// [`Stream::lead`], so that they exist before the first message, and only if its record is complete.
+pub fn restore_durables<'a>(
+    stream: &mut Stream,
+    outside: &mut dyn Outside,
+    effects: &mut Effects,
+    recorded: impl Iterator<Item = &'a Durable>,
+) {
+    stream.state.facts.has_durable_record = true;
+    let mut lost = Vec::from_iter(recorded.filter(|durable| stream.view().has_lost(durable)));
+    lost.sort_unstable_by_key(|durable| durable.id);
+    if let Some((leader, mut ctx)) = stream.as_leader(outside, effects) {
+        lost.into_iter().for_each(|durable| {
+            leader.restore_durable(&mut ctx, durable.id, &durable.config, durable.identity)
+        });
     }
 }

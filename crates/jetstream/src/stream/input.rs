@@ -2,15 +2,16 @@
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
+use store::Timestamp;
 
 use super::Stream;
 use super::context::Context;
 use super::leader::{self, Publish};
 use super::read::{self, direct};
+use crate::clock::Clock;
 use crate::consumer::{Acknowledgement, CONSUMER_DELETED, FlowControlSubject};
 use crate::effect::{Effect, Effects, Send};
-use crate::limits::Limits;
 use crate::outside::Outside;
 use crate::request::{Request, Token};
 use crate::source::Sourced;
@@ -52,6 +53,20 @@ pub enum Input<'a> {
     Interest(&'a [u8]),
     /// The time of [`Stream::poll_timeout`] has come.
     Timeout,
+    /// The server's clock has stepped from the first time to the second. The leader's time keeps running: a step forward
+    /// uses up the stream's lead before it moves the stream's time.
+    ClockStep(Timestamp, Timestamp),
+    /// The waiting pull requests of this consumer are left out of the next handover, and end with this leadership.
+    ExcludePulls(&'a str),
+    /// The leader could not confirm its leadership, so its unfinished gets end.
+    Unconfirmed,
+    /// Proposals can no longer commit, for this reason, so all changes stop. Waiting input is refused. Publishers of pending
+    /// messages get no answer, since those may have been stored.
+    Stop(&'a str),
+    /// The server is shutting down, so waiting pull requests end.
+    TakeLeave,
+    /// A burst is over, so its buffers are freed. Otherwise each of many streams would keep the memory of its largest burst.
+    ShrinkBuffers,
 }
 
 impl Stream {
@@ -79,19 +94,37 @@ impl Stream {
             Input::FlowControl(answer) => handle_flow_control(stream, outside, effects, answer),
             Input::Interest(subject) => handle_interest(stream, outside, effects, subject),
             Input::Timeout => handle_timeout(stream, outside, effects),
+            Input::ClockStep(before, now) => {
+                let clock = &mut stream.state.facts.clock;
+                *clock = Clock::showing(clock.stream_time(before), now);
+                stream.leader.iter_mut().for_each(|leader| leader.handle_clock_step());
+            }
+            Input::ExcludePulls(consumer) => {
+                if let Some(id) = stream.consumer_number(consumer) {
+                    stream
+                        .context(outside, effects)
+                        .call_consumer(id, |consumer, _| consumer.exclude_pulls());
+                }
+            }
+            Input::Unconfirmed => stream.gets.refuse(effects, &ErrorCode::CLUSTER_NOT_LEADER.into()),
+            Input::Stop(reason) => {
+                stream.health.stopped = Some(reason.to_owned());
+                let offline = ErrorCode::STREAM_OFFLINE_REASON.because(reason);
+                stream.refuse_waiting(effects, &offline, &ErrorCode::STREAM_STORE_FAILED.because(reason));
+            }
+            Input::TakeLeave => {
+                let mut ctx = stream.context(outside, effects);
+                let (consumers, mut ctx) = ctx.consumers();
+                consumers.shut_down(&mut ctx);
+            }
+            Input::ShrinkBuffers => {
+                stream.leader.iter_mut().for_each(|leader| leader.shrink_buffers());
+                effects.queue.shrink_to_fit();
+                if effects.proposal.is_empty() {
+                    effects.proposal = BytesMut::new();
+                }
+            }
         });
-    }
-
-    /// Whether reads have used up this turn's budget.
-    pub fn is_turn_spent(&self, limits: &Limits) -> bool {
-        self.turn.clients >= limits.server.turn_work
-    }
-
-    /// Whether the stream can validate another message now. If not, the driver must hold messages back, because
-    /// the stream has no limit for waiting publishes.
-    #[inline]
-    pub fn takes_messages(&self) -> bool {
-        !self.is_applying() && !self.leader.as_ref().is_some_and(|leader| leader.has_waiting_input())
     }
 
     /// Validates a message without storing it. A message of a batch is checked only for size. Returns the subject
@@ -170,7 +203,7 @@ fn handle_ack(
 ) {
     let is_replayed =
         || stream.state.consumers.get(ack.consumer).is_some_and(|own| own.is_replayed(ack.tokens));
-    if stream.is_from_another_history(ack.tokens) && !is_replayed() {
+    if stream.view().is_from_another_history(ack.tokens) && !is_replayed() {
         // No message has this sequence, and the client still gets its confirmation.
         ack.tokens.stream_sequence = 0;
     }

@@ -22,46 +22,48 @@ mod input;
 mod item;
 mod leader;
 mod read;
+pub mod recovery;
 pub mod restore;
 mod role;
+mod setting;
 mod state;
 pub mod transfer;
 mod ttl;
 mod turn;
 mod usage;
+mod view;
 
 use std::sync::Arc;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use api::jetstream::stream::{StreamConfig, StreamInfo, StreamState};
+use api::jetstream::stream::StreamConfig;
 use store::Timestamp;
 use store::disk::Failure;
 use store::stream::{Recovered, State, StreamStore};
 
 use apply::EntryQueue;
-pub use branch::{Branch, Rival};
+pub use branch::{Branch, Rival, begin_history};
 pub use checkpoint::CheckpointId;
 use context::Context;
-pub use durables::Durable;
+pub use durables::{Durable, restore_durables};
 use health::{Health, LastLoss};
 pub use input::{Incoming, Input};
 use leader::{Leader, SourceIds};
 pub use leader::{Publish, check_deletable, check_purgeable, publish_error};
 use read::direct::PendingGets;
-pub use role::refuse_gets;
+pub use setting::Setting;
 use state::ReplicatedState;
 pub use state::{ContentDigest, OpenError};
 use transfer::Transfer;
 use turn::Turn;
 use usage::Usage;
+pub use view::View;
 
 use crate::consumer::Consumer;
 use crate::effect::Effects;
 pub use crate::facts;
 use crate::facts::{Identity, StreamFacts};
-use crate::headroom::{self, LimitUse};
-use crate::limits::Limits;
 use crate::outside::Outside;
 
 /// One replica of a stream.
@@ -122,36 +124,6 @@ impl Stream {
         &self.state.facts.config
     }
 
-    /// Catalogue version of the committed configuration; zero if no command had one.
-    pub fn config_version(&self) -> u64 {
-        self.state.config_version
-    }
-
-    /// Sets the catalogue version of the configuration given to `new`. The stream's first entry carries it.
-    pub fn set_initial_version(&mut self, version: u64) {
-        // A checkpoint may have replaced that configuration with an older one.
-        if self.state.history.is_bare() {
-            self.initial_version = version;
-        }
-    }
-
-    /// Bytes charged to the account: the stored bytes times the configured replicas.
-    pub fn account_bytes(&self) -> u64 {
-        self.state().bytes * self.state.replicas() as u64
-    }
-
-    /// The memory that a replica takes for its indexes, schedules, message ids and, in a memory stream, its messages.
-    pub fn memory_bytes(&self) -> u64 {
-        self.state.memory_bytes(self.state.store.overhead()) + self.state.dedupe.bytes()
-    }
-
-    /// The nearly full limits of server and account that this stream reports. Only its leader does.
-    /// `quorum_full_at` must be current: an idle stream has an old value from [`Self::set_quorum_full_at`].
-    pub fn near_limits(&self, limits: &Limits, quorum_full_at: Option<u64>) -> Vec<LimitUse> {
-        let own = self.usage.holding().filter(|_| self.leader.is_some());
-        own.map(|own| headroom::near_limits(limits, own, quorum_full_at)).unwrap_or_default()
-    }
-
     /// The store's counters.
     pub fn state(&self) -> State {
         self.state.store.state()
@@ -187,36 +159,6 @@ impl Stream {
         self.state.consumers.find(name)
     }
 
-    /// The stream's info. The driver adds the cluster and the alternates.
-    pub fn info(&self, outside: &dyn Outside) -> StreamInfo {
-        let now = self.facts().now(outside);
-        match &self.leader {
-            Some(leader) => leader.stream_info(&self.state, &self.health, now),
-            None => read::info::stream_info(&self.state, &self.health, now),
-        }
-    }
-
-    /// The state as the API reports it, without the lists of subjects and of deleted or lost messages.
-    pub fn api_state(&self) -> StreamState {
-        let mut state = self.committed_api_state();
-        if let Some(leader) = &self.leader {
-            state.first_seq = leader.first_sequence(&self.state);
-        }
-        state
-    }
-
-    /// Like [`Self::api_state`], but the same on all replicas.
-    pub fn committed_api_state(&self) -> StreamState {
-        read::info::stream_state(&self.state)
-    }
-
-    /// Digest of the configuration, store counters, consumers, message ids, schedules and source positions.
-    /// Replicas with the same applied index have the same digest. The engine replaces a replica whose digest differs,
-    /// so any change to what it covers, or to how that is encoded, needs a new `DIGEST_VERSION` there.
-    pub fn digest(&self) -> u64 {
-        self.state.digest()
-    }
-
     /// Begins a digest that also covers every present message.
     pub fn begin_content_digest(&mut self) -> Result<ContentDigest, store::stream::Error> {
         self.state.begin_content_digest()
@@ -232,34 +174,10 @@ impl Stream {
         Some(self.facts().clock.server_time(deadlines.into_iter().flatten().min()?))
     }
 
-    /// Whether a burst has left buffers that are empty now. They spare a busy stream its allocations.
-    #[inline]
-    pub fn has_spare_buffers(&self, effects: &Effects) -> bool {
-        effects.queue.is_empty() && effects.queue.capacity() > 0
-            || self.leader.as_ref().is_some_and(|leader| leader.has_spare_buffers())
-    }
-
-    /// Frees those buffers. Otherwise each of many streams would keep the memory of its largest burst.
-    pub fn shrink_buffers(&mut self, effects: &mut Effects) {
-        self.leader.iter_mut().for_each(|leader| leader.shrink_buffers());
-        effects.queue.shrink_to_fit();
-        if effects.proposal.is_empty() {
-            effects.proposal = bytes::BytesMut::new();
-        }
-    }
-
     /// Updates the usage counters of server and account. `poll` and `apply` call it too.
     pub fn settle(&mut self, outside: &dyn Outside) {
         self.usage.update(&self.state, outside.limits());
         self.state.consumers.charge_inserted(outside.limits());
-    }
-
-    /// Stops all changes, because proposals can no longer commit. Waiting input is refused. Publishers of pending
-    /// messages get no answer, since those may have been stored.
-    pub fn stop_changes(&mut self, effects: &mut Effects, reason: &str) {
-        self.health.stopped = Some(reason.to_owned());
-        let offline = ErrorCode::STREAM_OFFLINE_REASON.because(reason);
-        self.refuse_waiting(effects, &offline, &ErrorCode::STREAM_STORE_FAILED.because(reason));
     }
 
     /// Marks the stream as failed. It then applies and serves nothing.

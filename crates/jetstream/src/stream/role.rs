@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use api::error::jetstream::ErrorCode;
 use bytes::Bytes;
 use store::Timestamp;
 
@@ -25,22 +24,6 @@ impl Stream {
         self.leader.is_some()
     }
 
-    /// Sets whether the Raft group has other members. It may change at any time and never affects `apply`.
-    pub fn set_replicated(&mut self, replicated: bool) {
-        self.state.facts.replicated = replicated;
-        self.state.store.set_replicated(replicated);
-    }
-
-    /// Makes the leader refuse messages that take the server's usage above `bytes`, because no quorum could store them.
-    pub fn set_quorum_full_at(&mut self, bytes: Option<u64>) {
-        self.health.quorum_full_at = bytes;
-    }
-
-    /// Makes the next leadership keep the memory consumers, which a sole replica otherwise ends as after a restart.
-    pub fn inherit_consumers(&mut self) {
-        self.state.facts.inherits_consumers = true;
-    }
-
     /// Makes this replica the leader. Every entry of its log must be applied, and from now on every proposal
     /// must be applied in order until `follow` is called.
     pub fn lead(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
@@ -51,7 +34,7 @@ impl Stream {
         // A mirror's timestamps come from the clock of its origin.
         let stored = self.state().last_timestamp.filter(|_| self.config().mirror.is_none());
         let (times, now) = (stored.into_iter().chain([self.state.latest.time]), outside.now());
-        let logged = times.filter(|time| self.may_continue_from(*time, now)).max();
+        let logged = times.filter(|time| may_continue_from(self, *time, now)).max();
         self.state.facts.clock = Clock::showing(logged.unwrap_or(now), now);
         self.state.facts.term_start = self.state().last_sequence;
         self.state.checkpoints.reset_timer();
@@ -61,41 +44,12 @@ impl Stream {
         self.state.facts.inherits_consumers = false;
     }
 
-    /// Whether the stream's time may continue from a time in its log. One that is far ahead must not expire messages
-    /// that another clock has dated: those of a mirror, of an import, or of a release that did not continue such a time.
-    fn may_continue_from(&self, logged: Timestamp, now: Timestamp) -> bool {
-        let (state, before) = (&self.state, logged.saturating_sub(SKEW_MAX));
-        if before <= now {
-            return true;
-        }
-        let stored_before = state.rules.max_age.map(|age| before.saturating_sub(age));
-        let overdue = state.store.expired(before, stored_before, state.dead_letters.len() + 1);
-        logged <= now.saturating_add(LEAD_MAX)
-            && state.config().mirror.is_none()
-            && overdue.iter().all(|sequence| state.dead_letters.contains(*sequence))
-    }
-
-    /// Keeps the leader's time running after the server's clock has stepped from `before` to `now`. A step forward
-    /// uses up the stream's lead before it moves the stream's time.
-    pub fn handle_clock_step(&mut self, before: Timestamp, now: Timestamp) {
-        let clock = &mut self.state.facts.clock;
-        *clock = Clock::showing(clock.stream_time(before), now);
-        self.leader.iter_mut().for_each(|leader| leader.handle_clock_step());
-    }
-
     /// Takes the waiting pull requests, activity times and fast batches for the next leader. The driver calls [`Self::follow`]
     /// directly afterwards. Empty on a follower.
     pub fn export_handover(&mut self, outside: &mut dyn Outside, effects: &mut Effects) -> Bytes {
         self.as_leader(outside, effects)
             .map(|(leader, mut ctx)| leader.export_handover(&mut ctx))
             .unwrap_or_default()
-    }
-
-    /// Leaves a consumer's waiting pull requests out of the next handover, so that they end with this leadership.
-    pub fn exclude_pulls(&mut self, outside: &mut dyn Outside, effects: &mut Effects, consumer: &str) {
-        if let Some(id) = self.state.consumers.find(consumer) {
-            self.context(outside, effects).call_consumer(id, |consumer, _| consumer.exclude_pulls());
-        }
     }
 
     /// Takes over the result of [`Self::export_handover`]. A follower ends the pull requests.
@@ -113,31 +67,12 @@ impl Stream {
         Ok(())
     }
 
-    /// Whether any proposal is not applied yet, or any input waits for one or for a count.
-    pub fn has_in_flight(&self) -> bool {
-        self.leader
-            .as_ref()
-            .is_some_and(|leader| leader.has_pending(&self.state) || leader.descriptions.has_single())
-    }
-
-    /// Whether a request would have to wait for pending commands.
-    pub fn is_unsettled(&self) -> bool {
-        self.leader.as_ref().is_some_and(|leader| leader.has_pending_changes(&self.state))
-    }
-
     /// Makes this replica a follower and discards all uncommitted state. Pending publishes and requests get no
     /// answer, because their commands may or may not be committed.
     pub fn follow(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
         if let Some(leader) = self.leader.take() {
             self.source_ids = leader.stop(&mut self.context(outside, effects));
         }
-    }
-
-    /// Ends waiting pull requests because the server is shutting down.
-    pub fn take_leave(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
-        let mut ctx = self.context(outside, effects);
-        let (consumers, mut ctx) = ctx.consumers();
-        consumers.shut_down(&mut ctx);
     }
 
     /// Ends this replica while the stream lives on: steps down and refunds its usage, without advisories.
@@ -159,7 +94,16 @@ impl Stream {
     }
 }
 
-/// Ends the unfinished gets of a leader that could not confirm its leadership.
-pub fn refuse_gets(stream: &mut Stream, effects: &mut Effects) {
-    stream.gets.refuse(effects, &ErrorCode::CLUSTER_NOT_LEADER.into());
+/// Whether the stream's time may continue from a time in its log. One that is far ahead must not expire messages
+/// that another clock has dated: those of a mirror, of an import, or of a release that did not continue such a time.
+fn may_continue_from(stream: &Stream, logged: Timestamp, now: Timestamp) -> bool {
+    let (state, before) = (&stream.state, logged.saturating_sub(SKEW_MAX));
+    if before <= now {
+        return true;
+    }
+    let stored_before = state.rules.max_age.map(|age| before.saturating_sub(age));
+    let overdue = state.store.expired(before, stored_before, state.dead_letters.len() + 1);
+    logged <= now.saturating_add(LEAD_MAX)
+        && state.config().mirror.is_none()
+        && overdue.iter().all(|sequence| state.dead_letters.contains(*sequence))
 }

@@ -78,8 +78,10 @@ impl Backups {
 }
 
 fn record(states: &mut States, stream: &Stream) -> Option<()> {
-    let (known, digest) =
-        (states.entry((stream.facts().identity.group, stream.applied())).or_default(), stream.digest());
+    let (known, digest) = (
+        states.entry((stream.facts().identity.group, stream.applied())).or_default(),
+        stream.view().digest(),
+    );
     if known.iter().any(|(own, _)| *own == digest) {
         return None;
     }

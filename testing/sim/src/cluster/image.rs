@@ -65,9 +65,9 @@ impl Image {
     fn of(server: usize, stream: &Stream, status: GroupStatus, with_contents: bool) -> Self {
         let contents = with_contents.then(|| Contents::of(stream)).flatten();
         let is_intact = stream.failure().is_none()
-            && !stream.is_installing()
-            && !stream.needs_rebuild()
-            && stream.damaged().is_none();
+            && !stream.view().is_installing()
+            && !stream.view().needs_rebuild()
+            && stream.view().damaged().is_none();
         let is_in_step = status.raft.is_some_and(|raft| raft.applied == stream.applied());
         tracing::trace!(
             "image of {} at {}: {:?} {:?}",
@@ -83,8 +83,8 @@ impl Image {
             applied: stream.applied(),
             messages: stream.state().messages,
             is_leading: stream.is_leading(),
-            is_bare: stream.newest_checkpoint() == CheckpointId::Bare,
-            digest: (is_intact && is_in_step).then(|| stream.digest()),
+            is_bare: stream.view().newest_checkpoint() == CheckpointId::Bare,
+            digest: (is_intact && is_in_step).then(|| stream.view().digest()),
             status,
             contents,
         }

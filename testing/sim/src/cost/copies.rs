@@ -56,7 +56,8 @@ impl Setup {
             let sender = sender.clone();
             bed.engine(FOLLOWER).inspect(move |shard| {
                 for (_, stream) in shard.streams().into_iter().filter(|(_, own)| own.config().name == "S") {
-                    let _ = sender.send((!stream.is_installing()).then(|| stream.state().last_sequence));
+                    let _ =
+                        sender.send((!stream.view().is_installing()).then(|| stream.state().last_sequence));
                 }
             });
             results.try_iter().any(|own| own == last)

@@ -142,7 +142,7 @@ impl Ctx {
     /// The lineage of a local replica; `None` if its stream has just been deleted.
     pub(super) fn lineage_of(&self, stream: &Stream) -> Option<Lineage> {
         let entry = self.stream(stream.facts().name()).ok()?;
-        Some(stream.lineage(self.emptied(&entry.asset.load())))
+        Some(stream.view().lineage(self.emptied(&entry.asset.load())))
     }
 
     fn emptied(&self, asset: &Asset) -> i64 {

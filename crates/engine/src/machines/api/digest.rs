@@ -49,7 +49,7 @@ impl Digest {
             Some(pinned) => pinned,
             None => self.pinned.insert(Pinned {
                 applied: stream.applied(),
-                state: stream.digest(),
+                state: stream.view().digest(),
                 content: stream.begin_content_digest()?,
             }),
         };

@@ -138,7 +138,7 @@ pub(super) fn settle_account(replicas: &mut Replicas, account: Option<&AccountEn
     if let Some(account) = account {
         let is_busy = |replica: &Replica| {
             replica.local.account.name == account.name
-                && (replica.local.stream.is_unsettled() || replica.clients.waiting.has_backlog())
+                && (replica.local.stream.view().is_unsettled() || replica.clients.waiting.has_backlog())
         };
         replicas.for_each(is_busy, |replica, cx| {
             let request = Box::new(Request::StreamInfo(StreamInfoDetails::default()));

@@ -45,6 +45,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use jetstream::Stream;
+use jetstream::stream::Input;
 use store::disk::Failure;
 
 use crate::base::clock::{TICK, time_without_step};
@@ -183,7 +184,7 @@ impl Shard {
             ),
             ShardInput::TakeLeave(done) => {
                 let is_leading = |replica: &Replica| replica.local.stream.is_leading();
-                replicas.for_each(is_leading, |replica, cx| replica.local.drive(cx, Stream::take_leave));
+                replicas.for_each(is_leading, |replica, cx| replica.local.step(cx, Input::TakeLeave));
                 self.settle();
                 done();
             }
@@ -290,7 +291,7 @@ impl Shard {
             self.replicas.for_each(
                 |replica| replica.local.stream.is_leading(),
                 |replica, cx| {
-                    replica.local.drive(cx, |stream, _, _| stream.handle_clock_step(time, now.wall));
+                    replica.local.step(cx, Input::ClockStep(time, now.wall));
                 },
             );
         }

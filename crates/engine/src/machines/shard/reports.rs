@@ -65,7 +65,7 @@ pub(super) fn send_usage(replicas: &mut Replicas) {
                 (by_tier.iter().sum(), tier_index(replica.local.entry.config().num_replicas));
             frames.entry(*node).or_default().push(StreamUsage {
                 group,
-                bytes: replica.local.stream.account_bytes(),
+                bytes: replica.local.stream.view().account_bytes(),
                 footprint: Footprint::of(&replica.local.stream),
                 consumers,
                 consumers_by_tier: (by_tier[own_tier] != consumers).then_some(by_tier),

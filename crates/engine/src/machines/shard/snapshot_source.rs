@@ -4,6 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use jetstream::effect::Priority;
+use jetstream::stream::Setting;
 use jetstream::stream::transfer::{self, Export};
 use multiraft::{GroupId, NodeId};
 
@@ -66,7 +67,7 @@ fn pin(replica: &mut Replica, cx: &mut Context, fetch: Fetch) {
         let progress = cx.raft.progress(replica.local.group);
         let copies =
             progress.iter().filter(|own| !own.needs_snapshot && own.matched > 0 && own.peer != to.peer());
-        replica.local.stream.set_repairable(copies.count() > 1);
+        replica.local.stream.set(Setting::Repairable(copies.count() > 1));
         // After a crash it would wait for a repair of messages that no peer has received.
         if replica.local.stream.record_losses() {
             replica.begin_checkpoint(cx);
@@ -149,7 +150,7 @@ pub(super) fn send_chunks(replica: &mut Replica, cx: &mut Context, to: NodeId) {
         Some(_) if !cx.shared.transport.admit(to, Flow::Transfer(group), CHUNK_BYTES) => return,
         Some(Next::End) => {
             if replica.local.is_replicated() {
-                replica.local.stream.set_repairable(true);
+                replica.local.stream.set(Setting::Repairable(true));
             }
             return end(replica, cx, to);
         }

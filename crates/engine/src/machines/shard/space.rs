@@ -6,6 +6,7 @@ use super::context::Phase;
 use super::replicas::Replicas;
 use crate::base::health::Progress;
 use crate::base::wal_batch::Record;
+use jetstream::stream::Setting;
 
 /// No compaction starts while the shard has this many jobs, because each needs space for a copy.
 const COMPACTION_JOBS_MAX: usize = 2;
@@ -30,7 +31,7 @@ pub(super) fn compact(replicas: &mut Replicas) {
         });
         let Some((_, group)) = gains.max().filter(|(gain, _)| *gain > (false, 0)) else { return };
         replicas.with(group, |replica, cx| {
-            replica.local.stream.request_compaction(is_urgent);
+            replica.local.stream.set(Setting::Compacts { is_urgent });
             replica.begin_checkpoint(cx);
         });
     }

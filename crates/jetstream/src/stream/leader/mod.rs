@@ -211,7 +211,7 @@ impl Leader {
         !self.proposer.pending.is_empty() || self.holds_input(state) || !self.watchers.waiting.is_empty()
     }
 
-    /// See [`Stream::has_spare_buffers`](super::Stream::has_spare_buffers).
+    /// See `View::has_spare_buffers`.
     pub(super) fn has_spare_buffers(&self) -> bool {
         self.proposer.pending.has_spare_capacity()
     }

@@ -42,7 +42,7 @@ enum Stage {
 
 /// Whether the messages are those of the applied index.
 pub(in crate::stream) fn is_complete(stream: &Stream) -> bool {
-    !stream.is_installing() && !stream.needs_rebuild()
+    !stream.view().is_installing() && !stream.view().needs_rebuild()
 }
 
 /// Pins all messages of a replica that has lost none.
@@ -84,7 +84,7 @@ impl Export {
             erased: stream.transfer.erased.iter().copied().collect(),
         };
         let group = stream.state.facts.identity.group;
-        Ok(Self { group, header, snapshot, items: stream.items(), stage: Stage::Header, previous: 0 })
+        Ok(Self { group, header, snapshot, items: stream.view().items(), stage: Stage::Header, previous: 0 })
     }
 
     /// Reads the next chunk, on any thread. `None` follows the last. A chunk exceeds `bytes_max` by at most one message.

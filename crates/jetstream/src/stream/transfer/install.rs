@@ -17,9 +17,9 @@ use super::wire::{self, Chunk, Header, Kind};
 use super::{InstallError, Malformed, Transfer};
 use crate::effect::{Effect, Effects};
 use crate::outside::Outside;
-use crate::stream::Stream;
 use crate::stream::item::IDS_PREFIX;
 use crate::stream::state::{Dedupe, Unsaved};
+use crate::stream::{Stream, View};
 
 /// The most that a checkpoint record can hold.
 const ITEMS_BYTES_MAX: usize = u32::MAX as usize;
@@ -73,7 +73,7 @@ fn received_through(stream: &Stream) -> u64 {
     if state.messages == 0 { 0 } else { state.last_sequence }
 }
 
-impl Stream {
+impl View<'_> {
     /// True from the first chunk of a snapshot until an install completes, also across restarts. In that
     /// time the replica must not apply entries, lead or serve reads.
     pub fn is_installing(&self) -> bool {
@@ -105,7 +105,7 @@ impl<'a> Installer<'a> {
     pub fn install(&mut self, chunk: &[u8]) -> Result<Installed, InstallError> {
         assert!(!self.stream.is_leading(), "a leader cannot install a snapshot");
         let chunk = Chunk::parse(self.stream.state.facts.identity.group, chunk)?;
-        if self.stream.needs_rebuild() {
+        if self.stream.view().needs_rebuild() {
             return Err(InstallError::Diverged("it has lost data".to_owned()));
         }
         if self.stream.failure().is_some() {
@@ -325,7 +325,7 @@ impl<'a> Installer<'a> {
         let damage = vec![Damage::somewhere("its catch-up was interrupted".to_owned())];
         let recovered = Recovered {
             applied: self.stream.state.applied,
-            items: self.stream.items(),
+            items: self.stream.view().items(),
             damage,
             returned: Vec::new(),
         };
@@ -367,7 +367,7 @@ impl<'a> Installer<'a> {
         self.stream.state.facts.replicated = old.state.facts.replicated;
         self.stream.health.stopped = old.health.stopped;
         self.stream.source_ids = old.source_ids;
-        if self.stream.needs_rebuild() {
+        if self.stream.view().needs_rebuild() {
             return Err(InstallError::Diverged("a message that its consumers hold is damaged".to_owned()));
         }
         self.stream.transfer = Transfer { erasures, is_dirty: true, ..Transfer::default() };

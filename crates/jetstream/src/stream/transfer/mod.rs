@@ -96,7 +96,7 @@ impl Transfer {
         Ok(Self { is_installing: item.get_u8() != 0, erasures: item.get_u64_le(), ..Self::default() })
     }
 
-    /// Turns an unreadable message that was met while opening into [`Stream::needs_rebuild`].
+    /// Turns an unreadable message that was met while opening into `View::needs_rebuild`.
     pub(super) fn tolerate_damage(&mut self, result: Result<(), OpenError>) -> Result<(), OpenError> {
         if let Err(OpenError::Store(StoreError::AwaitsRepair(_))) = result {
             self.needs_rebuild = true;

@@ -14,8 +14,8 @@ use super::{ExportError, InstallError};
 use crate::effect::{Effects, Priority};
 use crate::outside::Outside;
 use crate::reader::Reader;
-use crate::stream::Stream;
 use crate::stream::state::Unsaved;
+use crate::stream::{Stream, View};
 
 /// The position of a scrub, which verifies the files of a stream.
 #[derive(Debug, Default)]
@@ -82,30 +82,15 @@ impl ScrubCursor {
     }
 }
 
-impl Stream {
+impl View<'_> {
     /// The next range of sequences to fetch from a peer.
     pub fn damaged(&self) -> Option<RangeInclusive<u64>> {
         self.state.store.integrity().damaged
     }
 
-    /// Sets whether another replica has the messages. If none does, unreadable ones count as deleted instead of
-    /// waiting for a repair. [`set_replicated`](Self::set_replicated) sets it too.
-    pub fn set_repairable(&mut self, is_repairable: bool) {
-        self.state.store.set_replicated(is_repairable);
-    }
-
     /// The log index by which damage last took messages. `u64::MAX` if that was found since the stream was opened.
     pub fn last_loss(&self) -> Option<u64> {
         self.health.lost_messages().map(|_| u64::MAX).or_else(|| self.health.last_loss.index())
-    }
-
-    /// Makes the next checkpoint record the messages that were found lost. Returns false if there are none.
-    pub fn record_losses(&mut self) -> bool {
-        let has_losses = self.health.lost_messages().is_some();
-        if has_losses {
-            self.state.checkpoints.mark(Unsaved::Entries);
-        }
-        has_losses
     }
 
     /// Whether opening the stream or applying an entry ran into damage that range repair cannot undo. Such
@@ -114,6 +99,17 @@ impl Stream {
         let integrity = self.state.store.integrity();
         let failed_on_damage = self.failure().is_some() && integrity.damaged.is_some();
         self.transfer.needs_rebuild || integrity.is_incomplete || failed_on_damage
+    }
+}
+
+impl Stream {
+    /// Makes the next checkpoint record the messages that were found lost. Returns false if there are none.
+    pub fn record_losses(&mut self) -> bool {
+        let has_losses = self.health.lost_messages().is_some();
+        if has_losses {
+            self.state.checkpoints.mark(Unsaved::Entries);
+        }
+        has_losses
     }
 }
 
@@ -152,7 +148,7 @@ pub fn read_repair(
 pub fn repair(stream: &mut Stream, bytes: Bytes) -> Result<(), InstallError> {
     let body = Chunk::parse(stream.state.facts.identity.group, &bytes)?.body_of(Kind::Repair)?;
     // Repairing the messages does not complete a half-applied entry.
-    stream.transfer.needs_rebuild = stream.needs_rebuild();
+    stream.transfer.needs_rebuild = stream.view().needs_rebuild();
     stream.state.store.repair(&wire::messages(body)?)?;
     stream.state.last_values.clear();
     stream.state.consumers.wake_waiting();

@@ -282,7 +282,7 @@ impl Network {
     }
 
     pub(crate) fn info(&self, name: &str) -> StreamInfo {
-        self.nodes[name].stream.info(&self.world)
+        self.nodes[name].stream.view().info(&self.world)
     }
 
     pub(crate) fn mirror(&self, name: &str) -> StreamSourceInfo {

@@ -214,11 +214,11 @@ fn the_flow_control_window_follows_the_memory_limit() {
 fn no_further_message_is_taken_while_one_waits_for_a_removal() {
     let mut bench = Bench::with(r#""retention":"interest""#);
     bench.request(Request::DeleteMessage { sequence: 1, erase: false });
-    assert!(bench.stream.takes_messages());
+    assert!(bench.stream.view().takes_messages());
     bench.publish("s.a", block(&["Nats-Expected-Last-Subject-Sequence: 0"]), Bytes::new(), Some("r"));
-    assert!(!bench.stream.takes_messages());
+    assert!(!bench.stream.view().takes_messages());
     assert_eq!(answers_with(&bench.settle(), r#""seq":1"#), 1);
-    assert!(bench.stream.takes_messages());
+    assert!(bench.stream.view().takes_messages());
 }
 
 fn purge(bench: &mut Bench, request: &str) {

@@ -4,6 +4,7 @@ use api::jetstream::consumer::ConsumerAction;
 use bytes::Bytes;
 use jetstream::Request;
 use jetstream::effect::Effect;
+use jetstream::stream::Input;
 
 use crate::stream::bounds::answers_with;
 use crate::stream::harness::Bench;
@@ -82,7 +83,7 @@ fn acks_that_remove_messages_are_urgent() {
 fn a_stopped_stream_neither_records_nor_confirms_acks() {
     let mut limits = bench(r#"{"name":"S","subjects":["s"],"storage":"file","num_replicas":1}"#);
     let [first, second] = delivered(&mut limits);
-    limits.stream.stop_changes(&mut limits.effects, "disk is gone");
+    limits.stream.step(&mut limits.world, &mut limits.effects, Input::Stop("disk is gone"));
     let (confirmation, proposed) = (Bytes::from_static(b"r"), limits.log.len());
     // A repeated ack is not confirmed either, since the first was never stored.
     for ack in [&first, &second, &first, &second] {
@@ -268,6 +269,6 @@ fn a_message_held_under_an_earlier_filter_goes_with_its_consumer() {
         bench.commit();
         bench.settle();
         assert_eq!(bench.stream.state().messages, 0);
-        assert_eq!(bench.replayed().digest(), bench.stream.digest());
+        assert_eq!(bench.replayed().view().digest(), bench.stream.view().digest());
     }
 }

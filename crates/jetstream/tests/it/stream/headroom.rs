@@ -15,7 +15,7 @@ fn store(bench: &mut Bench, subjects: std::ops::Range<u64>, bytes: usize) {
 }
 
 fn reported(bench: &Bench, quorum_full_at: Option<u64>) -> Vec<(Limit, u64, bool)> {
-    let all = bench.stream.near_limits(&bench.world.limits, quorum_full_at);
+    let all = bench.stream.view().near_limits(&bench.world.limits, quorum_full_at);
     all.into_iter().map(|own| (own.limit, own.percent, own.is_largest)).collect()
 }
 

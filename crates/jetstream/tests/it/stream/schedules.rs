@@ -30,7 +30,7 @@ fn schedules_survive_changes_between_restarts() {
         bench.restart();
         schedule(&mut bench, number);
         bench.checkpoint();
-        assert_eq!(bench.replayed().digest(), bench.stream.digest());
+        assert_eq!(bench.replayed().view().digest(), bench.stream.view().digest());
     }
     bench.restart();
     bench.pass(2 * SECOND);
@@ -46,7 +46,7 @@ fn a_purge_ends_exactly_the_schedules_of_its_messages() {
         bench.request(Request::Purge(serde_json::from_str(request).unwrap()));
         bench.settle();
         bench.world.limits.server.turn_work = u64::MAX;
-        assert_eq!(bench.replayed().digest(), bench.stream.digest());
+        assert_eq!(bench.replayed().view().digest(), bench.stream.view().digest());
         bench.checkpoint();
         bench.restart();
         assert_eq!(jetstream::stream::backup::extras(&bench.stream).schedules.unwrap().len() as u64, kept);

@@ -248,10 +248,11 @@ fn new_sources_find_their_positions_in_one_pass_of_small_steps() {
     );
     let steps = count_steps(&mut bench);
     assert!((30..45).contains(&steps), "{steps}");
-    let positions = Vec::from_iter(bench.stream.info(&bench.world).sources.iter().map(|source| source.seq));
+    let positions =
+        Vec::from_iter(bench.stream.view().info(&bench.world).sources.iter().map(|source| source.seq));
     assert_eq!(positions, [2, 7, 9, 0, 0, 0]);
     bench.world.limits.server.turn_work = u64::MAX;
-    assert_eq!(bench.replayed().digest(), bench.stream.digest());
+    assert_eq!(bench.replayed().view().digest(), bench.stream.view().digest());
 }
 
 #[test]
@@ -259,7 +260,7 @@ fn a_new_source_with_a_filter_reads_only_its_subjects() {
     let mut bench = with_sourced_messages();
     set_sources(&mut bench, r#"[{"name":"B","filter_subject":"s.b"},{"name":"X","filter_subject":"s.x"}]"#);
     assert!(count_steps(&mut bench) < 10);
-    assert_eq!(bench.stream.info(&bench.world).sources[0].seq, 7);
+    assert_eq!(bench.stream.view().info(&bench.world).sources[0].seq, 7);
 }
 
 #[test]
@@ -282,7 +283,7 @@ fn a_watcher_is_refiltered_in_steps() {
         assert_eq!(Vec::from_iter(answers), [pending]);
     }
     bench.world.limits.server.turn_work = u64::MAX;
-    assert_eq!(bench.replayed().digest(), bench.stream.digest());
+    assert_eq!(bench.replayed().view().digest(), bench.stream.view().digest());
 }
 
 #[test]

@@ -71,7 +71,7 @@ impl Replica {
         for (at, chunk) in chunks.iter().enumerate() {
             assert_eq!(self.install(chunk).unwrap(), at + 1 == chunks.len());
         }
-        assert!(self.stream.lacks_checkpoint() && !self.stream.is_installing());
+        assert!(self.stream.view().lacks_checkpoint() && !self.stream.view().is_installing());
         assert_eq!((self.stream.applied(), self.stream.state()), (sender.applied(), sender.state()));
         self.checkpoint();
         chunks.iter().map(Bytes::len).sum()
@@ -176,7 +176,11 @@ fn a_snapshot_and_the_log_after_it_give_the_state_of_the_leader() {
                 replica.stream.apply(&mut replica.world, &mut replica.effects, *index, entry);
             }
             assert_eq!(facts(&replica.stream), facts(&bench.stream), "seed {seed}, round {round}");
-            assert_eq!(replica.stream.digest(), bench.stream.digest(), "seed {seed}, round {round}");
+            assert_eq!(
+                replica.stream.view().digest(),
+                bench.stream.view().digest(),
+                "seed {seed}, round {round}"
+            );
             completed += 1;
         }
     }
@@ -264,7 +268,7 @@ fn an_interrupted_install_survives_a_restart_and_resumes() {
     }
     replica.checkpoint();
     replica.crash();
-    assert!(replica.stream.is_installing());
+    assert!(replica.stream.view().is_installing());
     assert!(matches!(
         Export::pin(&mut replica.stream, &transfer::basis(&bench.stream)),
         Err(ExportError::NotIntact)
@@ -272,7 +276,7 @@ fn an_interrupted_install_survives_a_restart_and_resumes() {
     let resumed = replica.catch_up(&mut bench.stream);
     assert!(resumed < 8000, "{resumed} bytes were sent again");
     replica.crash();
-    assert!(!replica.stream.is_installing());
+    assert!(!replica.stream.view().is_installing());
     assert_eq!(facts(&replica.stream), facts(&bench.stream));
 }
 
@@ -283,11 +287,11 @@ fn an_abandoned_install_keeps_its_messages() {
     let before = replica.stream.state();
     delete(&mut bench, 2, false);
     let header = chunks(&mut bench.stream, &transfer::basis(&replica.stream)).remove(0);
-    assert!(!replica.install(&header).unwrap() && replica.stream.is_installing());
+    assert!(!replica.install(&header).unwrap() && replica.stream.view().is_installing());
     Installer::new(&mut replica.stream, &mut replica.world, &mut replica.effects).abandon().unwrap();
     replica.checkpoint();
     replica.crash();
-    assert_eq!((replica.stream.is_installing(), replica.stream.state()), (false, before));
+    assert_eq!((replica.stream.view().is_installing(), replica.stream.state()), (false, before));
 }
 
 #[test]
@@ -312,7 +316,7 @@ fn corrupt_misordered_and_old_chunks_are_refused() {
     assert!(matches!(refused, Some(InstallError::Diverged(_))), "{refused:?}");
     let mut replica = Replica::copy_of(&mut bench.stream);
     assert!(matches!(replica.install(&old[0]), Err(InstallError::Outdated { .. })));
-    assert!(!replica.stream.is_installing());
+    assert!(!replica.stream.view().is_installing());
 }
 
 #[test]
@@ -380,7 +384,7 @@ fn a_consumer_waits_at_a_damaged_message_until_it_is_repaired() {
     };
     bench.pull("4");
     assert_eq!(delivered(&mut bench), ["<1>", "<2>"]);
-    assert_eq!((bench.stream.damaged(), bench.stream.state().messages), (Some(3..=3), 100));
+    assert_eq!((bench.stream.view().damaged(), bench.stream.state().messages), (Some(3..=3), 100));
     transfer::repair(&mut bench.stream, transfer::read_repair(&mut peer, 3..=3, 1000).unwrap()).unwrap();
     assert_eq!(delivered(&mut bench), ["<3>", "<4>"]);
 }
@@ -398,14 +402,14 @@ fn two_damaged_replicas_repair_each_other() {
     {
         cursor.stop_waiting();
     }
-    assert_eq!(one.stream.damaged(), Some(3..=5));
+    assert_eq!(one.stream.view().damaged(), Some(3..=5));
     transfer::repair(&mut one.stream, transfer::read_repair(&mut other.stream, 3..=5, 1000).unwrap())
         .unwrap();
-    assert_eq!(other.stream.damaged(), Some(4..=4));
+    assert_eq!(other.stream.view().damaged(), Some(4..=4));
     transfer::repair(&mut other.stream, transfer::read_repair(&mut one.stream, 4..=4, 1000).unwrap())
         .unwrap();
     for replica in [one, other] {
-        assert_eq!((replica.stream.damaged(), facts(&replica.stream)), (None, facts(&bench.stream)));
+        assert_eq!((replica.stream.view().damaged(), facts(&replica.stream)), (None, facts(&bench.stream)));
     }
 }
 
@@ -415,7 +419,7 @@ fn a_loss_without_an_index_needs_a_rebuild_until_it_is_written_off() {
     let mut replica = Replica::copy_of(&mut bench.stream);
     replica.corrupt("<99>");
     for _ in 0..2 {
-        assert!(replica.stream.needs_rebuild() && replica.stream.checkpoint().is_err());
+        assert!(replica.stream.view().needs_rebuild() && replica.stream.checkpoint().is_err());
         assert!(matches!(
             Export::pin(&mut replica.stream, &transfer::basis(&bench.stream)),
             Err(ExportError::NotIntact)
@@ -425,7 +429,7 @@ fn a_loss_without_an_index_needs_a_rebuild_until_it_is_written_off() {
     transfer::write_off_damage(&mut replica.stream);
     replica.checkpoint();
     replica.crash();
-    assert_eq!((replica.stream.needs_rebuild(), replica.stream.state().messages), (false, 99));
+    assert_eq!((replica.stream.view().needs_rebuild(), replica.stream.state().messages), (false, 99));
 }
 
 #[test]

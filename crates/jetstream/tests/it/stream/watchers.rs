@@ -7,6 +7,7 @@ use bytes::Bytes;
 use jetstream::consumer::AckSubject;
 use jetstream::effect::Effect;
 use jetstream::stream::backup::Image;
+use jetstream::stream::{Input, Setting};
 use jetstream::{Outside, Request, Response};
 use store::stream::Meter;
 use store::stream::{Filter, work};
@@ -80,7 +81,7 @@ fn last_values(bench: &Bench, filter: &str) -> Vec<u64> {
 }
 
 fn saved_bytes(bench: &Bench) -> usize {
-    bench.stream.items().values().map(Bytes::len).sum()
+    bench.stream.view().items().values().map(Bytes::len).sum()
 }
 
 fn charged(world: &World) -> u64 {
@@ -116,7 +117,7 @@ fn change(bench: &mut Bench, keys: u64) {
 /// A replica that lists in the command, as earlier releases do, has the same state.
 fn assert_replicas_agree(bench: &mut Bench) {
     let step = std::mem::replace(&mut bench.world.limits.server.turn_work, u64::MAX);
-    assert_eq!(bench.replayed().digest(), bench.stream.digest());
+    assert_eq!(bench.replayed().view().digest(), bench.stream.view().digest());
     bench.world.limits.server.turn_work = step;
 }
 
@@ -263,7 +264,7 @@ fn further_watchers_with_the_same_filter_do_not_list_again() {
             follower.apply(&mut bench.world, &mut Default::default(), *index, entry);
         }
         assert_eq!([led - before >= 2_000, work::total() - led >= 2_000], [lists; 2], "{name}");
-        assert_eq!(follower.digest(), bench.stream.digest());
+        assert_eq!(follower.view().digest(), bench.stream.view().digest());
     }
 }
 
@@ -277,8 +278,8 @@ fn waiting_watchers_are_answered_in_order_or_refused_at_a_stop() {
     let served = Vec::from_iter(infos.map(|info| format!("{} {}", info.name, info.num_pending)));
     assert_eq!(served, ["a 50", "b 50", "c 1", "d 50"]);
     request_watch(&mut bench, "e", "s.>", ORDERED);
-    assert!(bench.stream.has_in_flight());
-    bench.stream.stop_changes(&mut bench.effects, "test");
+    assert!(bench.stream.view().has_in_flight());
+    bench.stream.step(&mut bench.world, &mut bench.effects, Input::Stop("test"));
     assert!(matches!(answers(bench.effects.queue.drain(..).collect())[..], [Err(_)]));
 }
 
@@ -288,7 +289,7 @@ fn only_a_consumer_that_ends_with_its_leader_keeps_its_list_out_of_checkpoints()
         [(ORDERED, false, false), (ORDERED, true, true), (DURABLE, false, true)]
     {
         let mut bench = bucket(5, 2_000);
-        bench.stream.set_replicated(is_replicated);
+        bench.stream.set(Setting::Replicated(is_replicated));
         let saved = saved_bytes(&bench);
         watch(&mut bench, "c", "s.>", kind).unwrap();
         assert_eq!(saved_bytes(&bench) > saved + 2_000, is_saved);

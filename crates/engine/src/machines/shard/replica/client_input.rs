@@ -127,7 +127,7 @@ impl Replica {
             !local.is_replicated() || cx.admission.may_propose(self.log.uncommitted_bytes(), pending);
         let is_held = local.is_durable() && cx.waits_for_disk(local.group, pending)
             || cx.shared.cluster.holds_messages();
-        has_share && !is_held && local.stream.takes_messages()
+        has_share && !is_held && local.stream.view().takes_messages()
     }
 
     #[inline]

@@ -115,6 +115,7 @@ impl DurableReports {
 /// What the record should have under this name, if it has something else. A lost durable stays in it until it is restored.
 fn difference(local: &Local, name: &str) -> Option<Option<Durable>> {
     let recorded = local.asset.durables.as_ref().and_then(|record| record.by_name.get(name));
-    let actual = local.stream.durable(name);
-    (recorded != actual.as_ref() && !recorded.is_some_and(|own| local.stream.has_lost(own))).then_some(actual)
+    let actual = local.stream.view().durable(name);
+    (recorded != actual.as_ref() && !recorded.is_some_and(|own| local.stream.view().has_lost(own)))
+        .then_some(actual)
 }

@@ -57,14 +57,14 @@ impl Replica {
     }
 
     /// Frees the buffers of a burst a moment after it. Returns when that is due.
-    fn shrink_buffers(&mut self, cx: &Context) -> Option<Timestamp> {
+    fn shrink_buffers(&mut self, cx: &mut Context) -> Option<Timestamp> {
         let (local, now) = (&mut self.local, cx.now.wall);
         let next = now.saturating_add(SHRINK_AFTER);
         // The clock may have stepped back.
         if self.shrink_at.take_if(|at| *at <= now || *at > next).is_some() {
-            local.stream.shrink_buffers(&mut local.effects);
+            local.call(cx, |stream, outside, effects| stream.step(outside, effects, Input::ShrinkBuffers));
         }
-        if local.stream.has_spare_buffers(&local.effects) {
+        if local.stream.view().has_spare_buffers(&local.effects) {
             self.shrink_at.get_or_insert(next);
         }
         self.shrink_at

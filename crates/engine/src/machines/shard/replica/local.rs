@@ -7,7 +7,7 @@ use api::ApiError;
 use api::jetstream::stream::Storage;
 use jetstream::effect::Effects;
 use jetstream::limits::Limits;
-use jetstream::stream::Input;
+use jetstream::stream::{Input, Setting};
 use jetstream::{Outside, Stream};
 use multiraft::{GroupId, Position};
 use store::Timestamp;
@@ -110,7 +110,7 @@ impl Local {
         work: impl FnOnce(&mut Stream, &mut dyn Outside, &mut Effects),
     ) {
         if !self.is_touched && cx.shared.config.clustered && self.stage().is_leader() {
-            self.stream.set_quorum_full_at(cx.quorum_full_at(self.group, self.asset.config.storage));
+            self.stream.set(Setting::QuorumFullAt(cx.quorum_full_at(self.group, self.asset.config.storage)));
         }
         self.call(cx, work);
         self.touch(cx);
@@ -205,7 +205,7 @@ impl Local {
     /// Whether a rescue can continue from its store. A partly installed file stream is better than nothing.
     pub(super) fn has_usable_store(&self) -> bool {
         let has_messages = self.is_durable() && self.stream.state().messages > 0;
-        !self.condition.is_placeholder() && (!self.stream.is_installing() || has_messages)
+        !self.condition.is_placeholder() && (!self.stream.view().is_installing() || has_messages)
     }
 
     /// Whether its account or this server has so little room that a late change of its size could decide a publish.
@@ -219,7 +219,7 @@ impl Local {
 
     pub(super) fn set_replicated(&mut self, is_replicated: bool) {
         self.replication = if is_replicated { Replication::Quorum } else { Replication::Alone };
-        self.stream.set_replicated(is_replicated);
+        self.stream.set(Setting::Replicated(is_replicated));
     }
 
     pub(crate) fn save_descriptor(&self, cx: &mut Context) {

@@ -17,9 +17,9 @@ use crate::runtime::input::{Change, MetaInput, StreamChange};
 /// In a cluster: the configuration that the leader has to report, and the version that it is to get.
 pub(super) fn lost_config(local: &Local) -> Option<(Arc<StreamConfig>, u64)> {
     let asset = local.entry.asset.load();
-    let lost = asset.lost_updates(local.stream.config_version()).filter(|_| local.is_serving())?;
+    let lost = asset.lost_updates(local.stream.view().config_version()).filter(|_| local.is_serving())?;
     // A stream that restarts empty gets its version only with its first entry, and has nothing to protect.
-    if local.stream.config_version() == 0 && local.stream.state().messages == 0 {
+    if local.stream.view().config_version() == 0 && local.stream.state().messages == 0 {
         return None;
     }
     let own = local.stream.config();
@@ -42,7 +42,7 @@ fn widen(config: &StreamConfig, other: &StreamConfig) -> StreamConfig {
 }
 
 pub(super) fn restore_lost_updates(local: &Local, cx: &Context) {
-    let version = local.stream.config_version();
+    let version = local.stream.view().config_version();
     // In a cluster the local catalogue may only be behind, and its peers repair damage.
     if cx.shared.config.clustered || version <= local.entry.asset.load().config_version {
         return;

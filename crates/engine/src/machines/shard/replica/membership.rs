@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use jetstream::stream::CheckpointId;
+use jetstream::stream::{CheckpointId, Setting};
 use multiraft::{HardState, Membership, Position, Start};
 use store::disk::Failure;
 
@@ -149,7 +149,10 @@ impl Replica {
         let start = self.local.descriptor.start_at(end, HardState::default());
         if self.local.is_durable() {
             cx.wal.push(self.local.group, Record::HardState(start.hard_state));
-            cx.wal.push(self.local.group, Record::Reset(end, self.local.stream.newest_checkpoint().into()));
+            cx.wal.push(
+                self.local.group,
+                Record::Reset(end, self.local.stream.view().newest_checkpoint().into()),
+            );
         }
         self.local.save_descriptor(cx);
         self.join_group(cx, start, Stage::Starting);
@@ -173,19 +176,19 @@ impl Replica {
         let is_replicated = members.members().any(|peer| peer != own);
         let has_other_voters = members.members().any(|peer| peer != own && members.is_voter(peer));
         if has_other_voters {
-            self.local.stream.set_repairable(true);
+            self.local.stream.set(Setting::Repairable(true));
         }
         if is_replicated != self.local.is_replicated() {
             self.local.set_replicated(is_replicated);
             // Learners have no messages until they have received a snapshot.
-            self.local.stream.set_repairable(has_other_voters);
+            self.local.stream.set(Setting::Repairable(has_other_voters));
             if !is_replicated && !self.local.stream.is_leading() {
-                self.local.stream.inherit_consumers();
+                self.local.stream.set(Setting::InheritsConsumers);
             }
             // Until now a start could take its configuration from the catalogue, which peers cannot repeat.
             if is_replicated
                 && self.checkpoints.released() > 0
-                && self.local.stream.newest_checkpoint() == CheckpointId::Bare
+                && self.local.stream.view().newest_checkpoint() == CheckpointId::Bare
             {
                 self.begin_checkpoint(cx);
             }

@@ -3,7 +3,7 @@
 use api::error::jetstream::ErrorCode;
 use api::jetstream::stream::PersistMode;
 use jetstream::Stream;
-use jetstream::stream::{Branch, OpenError};
+use jetstream::stream::{Branch, OpenError, Setting, recovery};
 use multiraft::{HardState, Position};
 use store::disk::Failure;
 use store::stream::{CHECKPOINT, Damage, Error as StoreError};
@@ -82,7 +82,7 @@ impl Replica {
                 (stream, Vec::new(), StoreCondition::Missing)
             }
         };
-        stream.set_initial_version(asset.config_version);
+        stream.set(Setting::InitialVersion(asset.config_version));
         let replication = if is_alone { Replication::Alone } else { Replication::Quorum };
         let replica =
             Box::new(Self::new(Local::new(stream, descriptor, assign, condition, replication), assign));
@@ -108,10 +108,10 @@ impl Replica {
 
     /// Starts the only copy of a stream, salvaging what it can.
     fn start_alone(&mut self, cx: &mut Context, log: &GroupLog) {
-        let tail = log.tail(self.local.stream.applied(), self.local.stream.newest_checkpoint().into());
+        let tail = log.tail(self.local.stream.applied(), self.local.stream.view().newest_checkpoint().into());
         self.local.enter(Stage::Starting);
         self.local.stream.cover(tail.base.index);
-        if log.end().index == 0 && tail.base.index == 0 && self.local.stream.is_bare() {
+        if log.end().index == 0 && tail.base.index == 0 && self.local.stream.view().is_bare() {
             self.local.replication = Replication::New;
         }
         if self.local.is_durable()
@@ -123,7 +123,7 @@ impl Replica {
         }
         let is_purged = cx.reopens.has_purge(self.local.group);
         let must_branch = self.local.is_durable() && (log.is_suspect || tail.hole.is_some());
-        let is_changed = is_purged || must_branch || self.local.stream.has_returned_messages();
+        let is_changed = is_purged || must_branch || self.local.stream.view().has_returned_messages();
         if tail.hole.is_none() && !is_changed {
             return self.join_alone(cx, tail, log.hard_state);
         }
@@ -134,17 +134,17 @@ impl Replica {
             Position { index: last.index + u64::from(is_changed), term: last.term.max(is_changed.into()) };
         report_hole(&self.local, cx, tail.hole);
         if is_purged {
-            self.local.stream.discard_messages();
+            recovery::discard_messages(&mut self.local.stream);
         }
         apply_entries(&mut self.local, cx, &tail.entries, end);
         if let Some(hole) = tail.hole {
             apply_after_hole(&mut self.local, cx, &log.after_hole(hole).entries);
         }
-        self.local.call(cx, Stream::redeliver_returned);
+        self.local.call(cx, recovery::redeliver_returned);
         if must_branch {
             begin_history(&mut self.local, cx);
         }
-        let purged = if is_purged { self.local.call(cx, Stream::purge_discarded) } else { Ok(0) };
+        let purged = if is_purged { self.local.call(cx, recovery::purge_discarded) } else { Ok(0) };
         let purged = match purged {
             Ok(purged) => purged,
             Err(error) => return self.fail(cx, &Failure::of(&error)),
@@ -168,10 +168,11 @@ impl Replica {
 
     /// Starts a replica that has peers. What is missing comes from the leader, if the group still has one.
     fn start_replicated(&mut self, cx: &mut Context, log: &GroupLog, findings: &Findings) {
-        let tail = log.tail(self.local.stream.applied(), self.local.stream.newest_checkpoint().into());
-        let is_installing = self.local.descriptor.is_installing || self.local.stream.is_installing();
+        let tail = log.tail(self.local.stream.applied(), self.local.stream.view().newest_checkpoint().into());
+        let is_installing = self.local.descriptor.is_installing || self.local.stream.view().is_installing();
         self.checkpoints.continue_after(&mut self.local, tail.base);
-        if self.local.stream.needs_rebuild() || !is_installing && tail.base.index < log.released.index {
+        if self.local.stream.view().needs_rebuild() || !is_installing && tail.base.index < log.released.index
+        {
             self.require_wipe();
         }
         let rest = tail.hole.filter(|_| !is_installing).map(|hole| Box::new(log.after_hole(hole)));
@@ -256,7 +257,9 @@ fn begin_history(local: &mut Local, cx: &mut Context) {
         emptied: assignment.initially_emptied(local.asset.config.storage),
         rivals: Vec::new(),
     };
-    local.call(cx, |stream, outside, effects| stream.branch(outside, effects, &branch));
+    local.call(cx, |stream, outside, effects| {
+        jetstream::stream::begin_history(stream, outside, effects, &branch)
+    });
 }
 
 fn report_hole(local: &Local, cx: &mut Context, hole: Option<u64>) {

@@ -82,7 +82,7 @@ fn is_current(local: &Local, cx: &Context) -> bool {
     let own = local.descriptor.replica.peer();
     local.stage() == Stage::Following
         && local.condition == StoreCondition::Intact
-        && local.stream.damaged().is_none()
+        && local.stream.view().damaged().is_none()
         && !local.stream.is_applying()
         && !cx.shared.cluster.load().is_fenced
         && cx.raft.membership(local.group).is_some_and(|members| members.is_voter(own))
@@ -108,7 +108,7 @@ pub(super) fn announce_mirror_state(local: &Local, cx: &mut Context) {
 /// Returns the get if this follower should answer it. Otherwise passes it to the leader or refuses it.
 pub(super) fn keep_direct_get(local: &Local, cx: &mut Context, mut get: Inbound) -> Option<Inbound> {
     let leader = reachable_leader(local, cx);
-    let has_room = leader.is_none() || !local.stream.is_turn_spent(&local.account.limits.load());
+    let has_room = leader.is_none() || !local.stream.view().is_turn_spent(&local.account.limits.load());
     if has_room && is_reading_follower(local) && is_current(local, cx) {
         return Some(get);
     }

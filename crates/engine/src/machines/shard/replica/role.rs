@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use bytes::BytesMut;
-use jetstream::stream::Input;
+use jetstream::stream::{Input, restore_durables};
 use jetstream::{Request, Stream, Token};
 
 use super::Replica;
@@ -90,7 +90,7 @@ impl Replica {
         self.local.drive(cx, Stream::lead);
         if let Some(record) = self.local.asset.durables.clone() {
             self.local.call(cx, |stream, outside, effects| {
-                stream.restore_durables(outside, effects, record.by_name.values())
+                restore_durables(stream, outside, effects, record.by_name.values())
             });
         }
         self.propose_if_full(cx);
@@ -132,7 +132,7 @@ impl Replica {
         }
         restore_lost_updates(&self.local, cx);
         let asset = self.local.entry.asset.load_full();
-        let (version, applied) = (asset.config_version, self.local.stream.config_version());
+        let (version, applied) = (asset.config_version, self.local.stream.view().config_version());
         // Stores from before replication have no versions.
         if version > applied || applied == 0 && asset.config != *self.local.stream.config() {
             let request = Request::UpdateStream { config: Box::new((*asset.config).clone()), version };

@@ -4,6 +4,7 @@ use super::Replica;
 use crate::base::clock::time_without_step;
 use crate::base::host::Now;
 use crate::machines::shard::context::Context;
+use jetstream::stream::Input;
 
 impl Replica {
     pub(in crate::machines::shard) fn leave_shard(&mut self, cx: &mut Context) {
@@ -27,7 +28,7 @@ impl Replica {
         // This shard may have seen a clock step or a WAL failure that the other one had not.
         let now = cx.now;
         if let Some(time) = time_without_step(left_at, now).filter(|_| self.local.stream.is_leading()) {
-            self.local.drive(cx, |stream, _, _| stream.handle_clock_step(time, now.wall));
+            self.local.step(cx, Input::ClockStep(time, now.wall));
         }
         if let Some(failure) =
             cx.wal.failure().filter(|_| self.local.is_durable() || self.local.is_replicated()).cloned()

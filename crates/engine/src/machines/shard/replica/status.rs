@@ -89,8 +89,12 @@ impl Reporter<'_> {
             let quorum_full_at = cx.quorum_full_at(self.local.group, self.local.asset.config.storage);
             problems::add_to_stream(
                 info,
-                Losses { restarted, was_damaged: self.local.stream.last_loss().is_some(), dead_letters },
-                &self.local.stream.near_limits(&self.local.account.limits.load(), quorum_full_at),
+                Losses {
+                    restarted,
+                    was_damaged: self.local.stream.view().last_loss().is_some(),
+                    dead_letters,
+                },
+                &self.local.stream.view().near_limits(&self.local.account.limits.load(), quorum_full_at),
             );
         }
         response

@@ -3,6 +3,7 @@
 use api::ApiError;
 use bytes::Bytes;
 use jetstream::Stream;
+use jetstream::stream::Input;
 use multiraft::NodeId;
 
 use super::Replica;
@@ -34,7 +35,7 @@ impl Replica {
             self.set_stage(cx, Stage::Draining { since: cx.now.monotonic, to });
         }
         if let (Some(name), Stage::Draining { .. }) = (&request.consumer, self.local.stage()) {
-            self.local.call(cx, |stream, outside, effects| stream.exclude_pulls(outside, effects, name));
+            self.local.step(cx, Input::ExcludePulls(name));
         }
         Ok(())
     }

@@ -173,7 +173,10 @@ fn an_older_configuration_is_answered_and_ignored() {
     group.replicas[1].checkpoint();
     group.restart(1);
     let stream = &group.replicas[1].stream;
-    assert_eq!((stream.config_version(), stream.config().max_msgs, stream.state().messages), (7, 10, 2));
+    assert_eq!(
+        (stream.view().config_version(), stream.config().max_msgs, stream.state().messages),
+        (7, 10, 2)
+    );
 }
 
 #[test]

@@ -5,7 +5,7 @@ use api::jetstream::consumer::ConsumerAction;
 use api::jetstream::stream::{Storage, StreamConfig};
 use bytes::Bytes;
 use jetstream::effect::{Effect, Effects};
-use jetstream::stream::Input;
+use jetstream::stream::{Input, Setting};
 use jetstream::{Request, Response, Token};
 use store::disk::fault::Loss;
 use store::stream::Meter;
@@ -31,7 +31,7 @@ impl Group {
             let mut replica = Bench::follower(config);
             replica.holding = true;
             replica.world.limits.server.clustered = true;
-            replica.stream.set_replicated(true);
+            replica.stream.set(Setting::Replicated(true));
             replica
         });
         // The state must not depend on where a replica pauses its removals.
@@ -92,13 +92,18 @@ impl Group {
     fn check(&mut self, number: usize) {
         let Bench { stream, world, .. } = &self.replicas[number];
         assert!(stream.failure().is_none(), "{:?}", stream.failure());
-        let (index, digest) = (stream.applied() as usize, stream.digest());
+        let (index, digest) = (stream.applied() as usize, stream.view().digest());
         if index == self.digests.len() {
             self.digests.push(digest);
         }
-        assert_eq!(digest, self.digests[index], "replica {number} at index {index}: {:?}", stream.items());
+        assert_eq!(
+            digest,
+            self.digests[index],
+            "replica {number} at index {index}: {:?}",
+            stream.view().items()
+        );
         assert_eq!(world.limits.server_usage.used.get(Storage::File), stream.state().bytes);
-        assert_eq!(world.limits.account_usage.used(Storage::File), stream.account_bytes());
+        assert_eq!(world.limits.account_usage.used(Storage::File), stream.view().account_bytes());
         assert_eq!(world.limits.account_usage.consumers(), stream.consumers().count() as i64);
     }
 
@@ -125,7 +130,7 @@ impl Group {
             self.commit(usize::MAX);
             self.turn(self.leader);
         }
-        assert!(!self.leader().stream.has_in_flight());
+        assert!(!self.leader().stream.view().has_in_flight());
         let expected = content_digest(&mut self.leader().stream);
         for number in 0..REPLICAS {
             self.catch_up(number, usize::MAX);
@@ -154,7 +159,7 @@ impl Group {
         let replica = &mut self.replicas[number];
         replica.disk.crash(Loss::Random);
         replica.stream = open(&replica.disk, &replica.config);
-        replica.stream.set_replicated(true);
+        replica.stream.set(Setting::Replicated(true));
         replica.effects = Effects::default();
         if number == self.leader {
             self.elect((number + 1) % REPLICAS, 1);
@@ -169,9 +174,9 @@ pub(super) fn consumer_positions(replica: &mut Bench) -> Vec<[u64; 4]> {
     let request = Request::ListConsumers { offset: 0, limit: usize::MAX, infos: true, hidden: true };
     // A follower counts pending messages only if it has no peers.
     let is_replicated = replica.stream.facts().replicated;
-    replica.stream.set_replicated(false);
+    replica.stream.set(Setting::Replicated(false));
     replica.stream.step(&mut replica.world, &mut replica.effects, Input::Glance(Token::NoReply, request));
-    replica.stream.set_replicated(is_replicated);
+    replica.stream.set(Setting::Replicated(is_replicated));
     let Some(Effect::Reply(_, Ok(Response::Consumers { infos, .. }))) = replica.effects.queue.pop_back()
     else {
         panic!("no list of consumers")

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use jetstream::Request;
 use jetstream::effect::Effect;
 use jetstream::source::Sourced;
-use jetstream::stream::{Incoming, Input};
+use jetstream::stream::{Incoming, Input, Setting};
 use serde_json::{Value, json};
 use store::stream::Filter;
 
@@ -86,7 +86,7 @@ impl Run {
             91..95 => self.group.replicas[replica].checkpoint(),
             95..97 => self.group.elect(replica, count),
             97 => self.group.restart(replica),
-            98 => self.group.leader().stream.set_replicated(count > 1),
+            98 => self.group.leader().stream.set(Setting::Replicated(count > 1)),
             _ => self.settle(),
         }
         if self.random.below(3) > 0 {
@@ -182,7 +182,7 @@ impl Run {
             3 => purge(json!({"seq": sequence + 3})),
             4 => purge(json!({"filter": "s.1"})),
             _ => {
-                let version = stream.config_version() + self.random.below(3);
+                let version = stream.view().config_version() + self.random.below(3);
                 let mut config = Box::new((**stream.config()).clone());
                 config.max_msgs_per_subject = self.pick(&[1, 3, 9]);
                 config.num_replicas = self.pick(&[3, 5]);
@@ -228,7 +228,7 @@ impl Run {
         self.group.settle();
         let Bench { stream, world, effects, .. } = self.group.leader();
         // Only a leader with peers hands over. This one then takes its clients back, as after a failed transfer.
-        stream.set_replicated(true);
+        stream.set(Setting::Replicated(true));
         let clients = stream.export_handover(world, effects);
         stream.import_handover(world, effects, &clients).unwrap();
         self.group.settle();

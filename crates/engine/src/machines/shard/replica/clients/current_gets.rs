@@ -8,7 +8,7 @@
 
 use api::error::jetstream::ErrorCode;
 use jetstream::effect::Effect;
-use jetstream::stream::refuse_gets;
+use jetstream::stream::Input;
 
 use super::Clients;
 use super::read_barriers::ReadBarriers;
@@ -60,7 +60,7 @@ impl Clients {
         if self.gets.awaited.take().is_none() {
             return;
         }
-        refuse_gets(&mut local.stream, &mut local.effects);
+        local.step(cx, Input::Unconfirmed);
         let held = std::iter::from_fn(|| self.gets.answers.release(u64::MAX));
         for effect in held.chain(std::mem::take(&mut local.effects.queue)) {
             if let Effect::GetAnswer(answer) = effect {

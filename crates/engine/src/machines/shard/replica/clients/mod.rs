@@ -162,7 +162,7 @@ impl Clients {
 
     /// Whether a leader that began to drain at `since` should hand over now.
     pub(super) fn is_drained(&self, local: &Local, cx: &Context, since: Duration) -> bool {
-        let is_busy = local.stream.has_in_flight()
+        let is_busy = local.stream.view().has_in_flight()
             || !self.barriers.is_empty()
             || self.gets.is_waiting()
             || self.waiting.has_backlog()

@@ -12,7 +12,7 @@ use store::stream::State;
 use crate::catalogue::ReplicaId;
 use crate::peer::frame::{Check, Checked};
 
-/// Changes with the content of a digest, including `Stream::digest`. Replicas ignore checks of other versions.
+/// Changes with the content of a digest, including `View::digest`. Replicas ignore checks of other versions.
 pub(super) const DIGEST_VERSION: u8 = 1;
 /// Messages in each of the two ranges of a check.
 pub(super) const RANGE_MESSAGES: u64 = 256;

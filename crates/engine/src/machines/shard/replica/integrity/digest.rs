@@ -126,7 +126,8 @@ impl Integrity {
             return;
         };
         let stream = &local.stream;
-        let is_intact = stream.failure().is_none() && !stream.needs_rebuild() && stream.damaged().is_none();
+        let is_intact =
+            stream.failure().is_none() && !stream.view().needs_rebuild() && stream.view().damaged().is_none();
         let is_comparable = is_at_index
             && check.version == DIGEST_VERSION
             && local.has_data_of(check.epoch)
@@ -194,7 +195,7 @@ fn comparable_members(local: &Local, cx: &Context) -> Vec<ReplicaId> {
 fn digest(local: &Local, cx: &Context, check: Check) -> Result<Checked, StoreError> {
     let (began, store) = (cx.shared.host.now().monotonic, local.stream.store());
     let failed_lookups = store.integrity().failed_lookups;
-    let mut hasher = XxHash3_64::with_seed(local.stream.digest());
+    let mut hasher = XxHash3_64::with_seed(local.stream.view().digest());
     hash_range(store, check.newest_from, &mut hasher)?;
     let sweep_next = check.sweep_from.map(|from| hash_range(store, from, &mut hasher)).transpose()?.flatten();
     if store.integrity().failed_lookups != failed_lookups {

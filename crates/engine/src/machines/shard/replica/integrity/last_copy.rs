@@ -43,7 +43,8 @@ impl LastCopy {
             Self::Idle => *self = Self::Reading { cursor: ScrubCursor::default(), was_damaged: false },
             _ => {}
         }
-        let is_damaged = |local: &Local| local.stream.damaged().is_some() || local.stream.needs_rebuild();
+        let is_damaged =
+            |local: &Local| local.stream.view().damaged().is_some() || local.stream.view().needs_rebuild();
         match self {
             Self::Reading { cursor, was_damaged } => {
                 let is_read = local.call(cx, |stream, outside, effects| {

@@ -34,7 +34,7 @@ impl Integrity {
         if !local.is_readable() {
             return;
         }
-        let Some(range) = local.stream.damaged() else {
+        let Some(range) = local.stream.view().damaged() else {
             self.repair_attempts = 0;
             cx.raft.set_eligible(local.group, true);
             if local.is_replicated() {
@@ -55,12 +55,12 @@ impl Integrity {
     }
 
     pub(crate) fn apply_repair(&mut self, local: &mut Local, cx: &mut Context, epoch: u32, data: Bytes) {
-        let Some(before) = local.stream.damaged().filter(|_| local.has_data_of(epoch)) else { return };
+        let Some(before) = local.stream.view().damaged().filter(|_| local.has_data_of(epoch)) else { return };
         if let Err(error) = transfer::repair(&mut local.stream, data) {
             tracing::warn!("{local} could not apply a repair: {error}");
         }
         // Without progress, the next maintenance round asks another peer.
-        if local.stream.damaged() != Some(before) {
+        if local.stream.view().damaged() != Some(before) {
             self.repair_attempts = self.repair_attempts.saturating_sub(1);
             self.advance_repair(local, cx);
         }

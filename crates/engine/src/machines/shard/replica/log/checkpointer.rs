@@ -111,7 +111,7 @@ impl Checkpointer {
     pub(crate) fn begin(&mut self, local: &mut Local, cx: &mut Context) -> Result<(), Failure> {
         // The stream may have failed earlier in this turn. `check_health` then reports the original cause.
         let is_intact = local.condition == StoreCondition::Intact
-            && !local.stream.needs_rebuild()
+            && !local.stream.view().needs_rebuild()
             && local.stream.failure().is_none();
         if !local.is_durable() || !is_intact || local.stage() == Stage::Abstaining {
             return Ok(());
@@ -123,7 +123,7 @@ impl Checkpointer {
             return Ok(());
         }
         let covers = local.is_readable().then_some(local.applied);
-        if !local.stream.lacks_checkpoint() {
+        if !local.stream.view().lacks_checkpoint() {
             // Only Raft's own entries were applied since the last one.
             self.complete(local, cx, covers);
             return Ok(());
@@ -170,7 +170,7 @@ impl Checkpointer {
 
     /// Takes the checkpoint before a shutdown.
     pub(crate) fn begin_final(&mut self, local: &mut Local, cx: &mut Context) -> Result<(), Failure> {
-        if local.stream.is_bare() && !local.is_replicated() && local.is_readable() {
+        if local.stream.view().is_bare() && !local.is_replicated() && local.is_readable() {
             // The catalogue alone can recreate it, so it needs no files.
             self.cover(local.applied);
             self.release(local, cx, u64::MAX);
@@ -192,7 +192,7 @@ impl Checkpointer {
         if local.is_durable() && position.index > self.released {
             self.released = position.index;
             cx.raft.compact(group, position.index);
-            cx.wal.push(group, Record::Released(position, local.stream.newest_checkpoint().into()));
+            cx.wal.push(group, Record::Released(position, local.stream.view().newest_checkpoint().into()));
         }
     }
 

@@ -111,7 +111,7 @@ impl Log {
             checkpoints.set_released(position.index);
         }
         checkpoints.add_dirty(bytes);
-        let (wal, checkpoint) = (&mut cx.wal, local.stream.newest_checkpoint().into());
+        let (wal, checkpoint) = (&mut cx.wal, local.stream.view().newest_checkpoint().into());
         let before = wal.batch.records.len();
         persist.write(&mut wal.batch, local.group, &mut local.descriptor, checkpoint);
         if local.replication == Replication::New {

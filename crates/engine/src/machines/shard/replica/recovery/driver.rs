@@ -55,11 +55,12 @@ impl Replica {
 
     fn facts(&self) -> Facts {
         let (local, stream) = (&self.local, &self.local.stream);
-        let is_damaged = stream.damaged().is_some() || stream.needs_rebuild() || stream.failure().is_some();
+        let is_damaged =
+            stream.view().damaged().is_some() || stream.view().needs_rebuild() || stream.failure().is_some();
         Facts {
             has_job: self.checkpoints.is_running(),
             has_files: local.is_durable() && local.condition != StoreCondition::Deleted,
-            can_save: !local.condition.is_placeholder() && !stream.needs_rebuild(),
+            can_save: !local.condition.is_placeholder() && !stream.view().needs_rebuild(),
             is_sound: local.is_readable() && !is_damaged,
             epoch: Epoch::of(&local.descriptor, &local.asset),
         }

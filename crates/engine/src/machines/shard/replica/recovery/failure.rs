@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use api::error::jetstream::ErrorCode;
+use jetstream::stream::Input;
 use store::disk::Failure;
 use store::stream::Damage;
 
@@ -39,7 +40,7 @@ impl Replica {
         if self.local.condition != StoreCondition::Intact {
             return;
         }
-        if self.local.is_replicated() && self.local.stream.needs_rebuild() {
+        if self.local.is_replicated() && self.local.stream.view().needs_rebuild() {
             tracing::warn!("{self} is damaged and will be copied from its leader");
             self.local.condition.enter(StoreCondition::Unusable);
             self.await_snapshot(cx);
@@ -47,7 +48,7 @@ impl Replica {
             self.fail(cx, &failure);
         } else if self.local.is_replicated()
             && !self.integrity.is_repairing()
-            && self.local.stream.damaged().is_some()
+            && self.local.stream.view().damaged().is_some()
         {
             self.integrity.advance_repair(&mut self.local, cx);
         }
@@ -66,7 +67,7 @@ impl Replica {
         if self.local.is_replicated() {
             self.leave_group(cx);
         } else {
-            self.local.stream.stop_changes(&mut self.local.effects, &failure.reason);
+            self.local.step(cx, Input::Stop(&failure.reason));
             self.leadership.publish_leader(&self.local, cx);
         }
         cx.report(&self.local.asset, Fault::Failed(failure.clone()));

@@ -83,7 +83,7 @@ impl Replica {
         cx.catch_ups.sessions.remove(&self.local.group);
         tracing::info!("{self} is restarting its catch-up: {error}");
         match error {
-            InstallError::Diverged(_) if self.local.stream.needs_rebuild() => {
+            InstallError::Diverged(_) if self.local.stream.view().needs_rebuild() => {
                 self.local.condition.require_wipe()
             }
             InstallError::Diverged(_) => self.local.condition.mark_diverged(),
@@ -92,7 +92,7 @@ impl Replica {
                 self.local.condition.mark_diverged()
             }
             InstallError::Outdated { applied, .. } => cx.raft.note_committed(self.local.group, *applied),
-            InstallError::Store(_) if !self.local.stream.needs_rebuild() => {
+            InstallError::Store(_) if !self.local.stream.view().needs_rebuild() => {
                 self.fail(cx, &Failure::of(error))
             }
             _ => {}
@@ -121,7 +121,7 @@ impl Replica {
         // The WAL has to learn the new checkpoint even if the position is the old one.
         self.checkpoints.set_released(0);
         self.local.list_consumers();
-        if self.local.stream.damaged().is_none() {
+        if self.local.stream.view().damaged().is_none() {
             cx.shared.health.forget(&self.local.account.name, &self.local.entry.name);
         }
         cx.shared.counters.snapshots.fetch_add(1, Relaxed);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use jetstream::Response;
+use jetstream::stream::recovery;
 use jetstream::stream::transfer::Installer;
 use multiraft::{Entry, Position};
 use store::disk::Failure;
@@ -22,7 +23,7 @@ use crate::storage::raft_log::{AfterHole, Tail, is_command, position};
 impl Replica {
     /// Brings the files up to the end of the log.
     pub(super) fn save_log(&mut self, cx: &mut Context, mut entries: Vec<Entry>) {
-        if self.local.stream.is_installing() {
+        if self.local.stream.view().is_installing() {
             // The received messages are newer than these entries.
             entries.clear();
         }
@@ -45,7 +46,7 @@ impl Replica {
         self.local.condition.enter(StoreCondition::Intact);
         self.integrity.write_off_damage(&mut self.local);
         self.local.set_replicated(false);
-        if self.local.stream.is_installing() {
+        if self.local.stream.view().is_installing() {
             // The received messages are newer than these entries.
             entries.clear();
             let abandoned = self
@@ -60,7 +61,9 @@ impl Replica {
             apply_after_hole(&mut self.local, cx, &rest.entries);
         }
         if let Some(branch) = self.local.asset.assignment.branch.clone().filter(|own| own.epoch == epoch) {
-            self.local.call(cx, |stream, outside, effects| stream.branch(outside, effects, &branch));
+            self.local.call(cx, |stream, outside, effects| {
+                jetstream::stream::begin_history(stream, outside, effects, &branch)
+            });
         }
         self.save(cx, end, AfterSave::Found { id, epoch });
     }
@@ -102,7 +105,7 @@ impl Replica {
             .status(local.group)
             .filter(|_| local.stage() == Stage::Installing && local.descriptor.has_joined());
         let salvaged = self.recovery.unapplied_end().unwrap_or(local.applied);
-        let is_partial = local.condition.needs_wipe() || local.stream.is_installing();
+        let is_partial = local.condition.needs_wipe() || local.stream.view().is_installing();
         let (term, index) = match status {
             Some(status) => (status.last_term, status.last),
             None if is_partial => (0, 0),
@@ -129,7 +132,7 @@ impl Replica {
                 .asset
                 .assignment
                 .is_forked
-                .then(|| local.stream.last_before(cx.shared.cluster.started())),
+                .then(|| local.stream.view().last_before(cx.shared.cluster.started())),
             membership_index: members.index,
         }
     }
@@ -168,5 +171,5 @@ pub(in crate::machines::shard::replica) fn apply_after_hole(
     entries: &[Bytes],
 ) {
     let newest = Arc::clone(&local.asset.config);
-    local.call(cx, |stream, outside, effects| stream.salvage(outside, effects, entries, &newest));
+    local.call(cx, |stream, outside, effects| recovery::salvage(stream, outside, effects, entries, &newest));
 }
