@@ -32,6 +32,7 @@ mod error;
 mod expiry;
 mod history;
 mod loss;
+mod loss_detection;
 mod manifest;
 pub mod memory;
 mod names;

@@ -1,75 +1,28 @@
-//! Notices that a fault has taken messages from a stream which its backup has.
+//! The record that a fault has taken messages from a stream which its backup has.
 //!
 //! Every later point names the last point from before the fault. That one names the point from before the previous
 //! fault, so the records form a chain. [`crate::earlier`] follows it.
-//!
-//! A message is lost if the stream's history has left it behind, or if it was damaged. Any other message that has gone
-//! was acknowledged, purged or has expired. A mirror has lost only the messages that it has not fetched again.
 
 use jetstream::source::Lineage;
 use serde::{Deserialize, Serialize};
 use store::Timestamp;
 
-use crate::capture::Capture;
-use crate::manifest::Manifest;
 use crate::names::PointName;
-
-/// A stream lists at most this many damaged sequences.
-const LISTED_DAMAGE_MAX: usize = 1000;
 
 /// The last point before a fault.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Loss {
     /// Its serial, index and time.
-    point: (u64, u64, i64),
-    lineage: Lineage,
-    last_sequence: u64,
-    messages: u64,
+    pub(crate) point: (u64, u64, i64),
+    pub(crate) lineage: Lineage,
+    pub(crate) last_sequence: u64,
+    pub(crate) messages: u64,
     /// The sequence that the stream has continued from, plus the number of lost messages or an upper bound of it. It
     /// exceeds `last_sequence` only if the stream has kept its sequences. Zero if the record only continues the chain.
-    replaced_at: u64,
+    pub(crate) replaced_at: u64,
 }
 
 impl Loss {
-    /// Compares a stream with its newest point. `reused` is a sequence of the point that now names another message.
-    pub(crate) fn find(
-        (name, point): (PointName, &Manifest),
-        stream: &Manifest,
-        capture: &Capture,
-        reused: Option<u64>,
-    ) -> Option<Self> {
-        let last_sequence = point.state.last_seq;
-        let shared = stream.shared_with(point).min(reused.map_or(u64::MAX, |first| first.saturating_sub(1)));
-        let is_new_history = stream.lineage() != point.lineage();
-        // The lineage of a mirror shares all sequences, because it expects their messages back.
-        let shared = if is_new_history && stream.config.mirror.is_some() { 0 } else { shared };
-        let (kept, same) = match stream.config.mirror {
-            Some(_) => {
-                let time = jetstream::timestamp(point.state.last_ts);
-                (last_sequence, stream.refetched_up_to(last_sequence, time).max(shared))
-            }
-            None => (shared, shared),
-        };
-        let left_behind = point.live.count_missing(&stream.live, shared + 1..=same)
-            + point.live.cursor().count(same + 1..=last_sequence);
-        let has_branched = shared < last_sequence || is_new_history;
-        // A replica lists its damage too, but gets the messages back from its peers.
-        let is_final = has_branched
-            || stream.epoch != point.epoch
-            || stream.config.num_replicas.min(point.config.num_replicas) <= 1;
-        let damaged = if is_final { count_damaged((name, point), stream, capture, shared) } else { 0 };
-        let replaced_at = match left_behind + damaged {
-            // The count of an earlier loss holds only in the history that has recorded it.
-            0 if has_branched && point.loss.is_some() => 0,
-            0 => return None,
-            lost if kept < last_sequence => last_sequence.min(kept + lost),
-            lost => kept + lost,
-        };
-        let (lineage, messages) = (point.lineage(), point.state.messages);
-        let point = (name.serial, name.index, name.time.0);
-        Some(Self { point, lineage, last_sequence, messages, replaced_at })
-    }
-
     pub(crate) fn point(&self) -> PointName {
         let (serial, index, time) = self.point;
         PointName { serial, index, time: Timestamp(time) }
@@ -90,21 +43,6 @@ impl Loss {
         self.replaced_at.saturating_sub(kept)
     }
 
-    /// Whether `newest` lacks no message by this fault. `carrier` is the point that has the record.
-    pub(crate) fn is_undone(&self, carrier: &Manifest, newest: &Manifest) -> bool {
-        let continues = |own: &Manifest| {
-            own.lineage().shared_with(&self.lineage, self.last_sequence) == Some(self.last_sequence)
-        };
-        let has_returned = continues(newest) && !continues(carrier);
-        self.replaced_at == 0 || has_returned && !newest.lineage().may_have_forgotten(&carrier.lineage())
-    }
-
-    /// The messages that a stream has among the point's sequences. That number grows only when lost ones return.
-    pub(crate) fn count_held(&self, stream: &Manifest) -> u64 {
-        let same = stream.refetched_up_to(self.last_sequence, self.point().time);
-        if self.has_left_gaps() { stream.live.cursor().count(1..=same) } else { 0 }
-    }
-
     /// Deducts the messages of a block that was put back, or those that a mirror has fetched again.
     pub(crate) fn deduct(&mut self, returned: u64) {
         if self.has_left_gaps() {
@@ -112,24 +50,4 @@ impl Loss {
             self.replaced_at = if end > self.last_sequence { end } else { 0 };
         }
     }
-}
-
-/// The point's messages up to `last` that damage has taken. If the stream does not know them, any missing one may be.
-fn count_damaged(
-    (name, point): (PointName, &Manifest),
-    stream: &Manifest,
-    capture: &Capture,
-    last: u64,
-) -> u64 {
-    let (mut saved, mut live) = (point.live.cursor(), stream.live.cursor());
-    let is_lost = |own: &&u64| saved.count(**own..=**own) > live.count(**own..=**own) && **own <= last;
-    let listed = capture.damaged.iter().filter(is_lost).count() as u64;
-    // The stream still reports the damage that the point has recorded.
-    let is_first = point.loss.is_none();
-    let is_unlisted = match capture.last_loss {
-        None => false,
-        Some(u64::MAX) => capture.damaged.len() >= LISTED_DAMAGE_MAX && (listed > 0 || is_first),
-        Some(index) => index > name.index || index == name.index && is_first,
-    };
-    if is_unlisted { point.live.count_missing(&stream.live, 1..=last) } else { listed }
 }
