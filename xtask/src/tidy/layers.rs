@@ -91,17 +91,23 @@ const ENGINE_LAYERS: &[&[&str]] = &[
 
 /// The layers of a shard, lowest first. A replica can reach the context, but no other replica.
 const SHARD_LAYERS: &[&[&str]] = &[
-    &["addressee", "admission", "agenda", "backoff", "direct_get", "election_log", "sessions", "wal_queue"],
-    &["reopens", "resources"],
     &["context"],
-    &["pull_timer", "refusal"],
-    &["waiting"],
+    &["client"],
     &["replica"],
     &["replicas"],
-    &["departures", "open_blocks", "raft", "reports", "scrub", "space", "tasks"],
-    &["catch_up", "maintenance", "moves", "snapshot_source"],
-    &["lifecycle", "long_work", "spreading"],
+    &["raft", "upkeep"],
+    &["snapshots"],
+    &["lifecycle", "long_work"],
     &["input"],
+];
+
+/// The layers of a replica, lowest first.
+const REPLICA_LAYERS: &[&[&str]] = &[
+    &["local"],
+    &["clients", "integrity", "log", "recovery"],
+    &["leadership"],
+    &["reports"],
+    &["role", "turn"],
 ];
 
 /// The layers of the file store, lowest first.
@@ -121,6 +127,7 @@ pub(crate) fn check(files: &Files) -> Vec<Finding> {
     let mut findings = check_layers(files, "broker/src/", BROKER_LAYERS);
     findings.extend(check_layers(files, "crates/engine/src/", ENGINE_LAYERS));
     findings.extend(check_layers(files, "crates/engine/src/machines/shard/", SHARD_LAYERS));
+    findings.extend(check_layers(files, "crates/engine/src/machines/shard/replica/", REPLICA_LAYERS));
     findings.extend(check_layers(files, "crates/jetstream/src/stream/", STREAM_LAYERS));
     findings.extend(check_layers(files, "crates/jetstream/src/consumer/", CONSUMER_LAYERS));
     findings.extend(check_layers(files, "crates/store/src/stream/file/", FILE_STORE_LAYERS));

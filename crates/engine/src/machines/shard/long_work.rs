@@ -7,7 +7,8 @@ use multiraft::GroupId;
 use super::context::Phase;
 use super::replica::Replica;
 use super::replicas::Replicas;
-use super::{catch_up, snapshot_source};
+use super::snapshots::catch_up;
+use super::snapshots::snapshot_source;
 
 /// A stream that has work left after its step has used all of it.
 const WHOLE_STEPS_PER_TURN: usize = 2;

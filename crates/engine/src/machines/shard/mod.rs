@@ -6,37 +6,16 @@
 //! Each [`Replica`] is a state machine of its own. The shard looks it up and passes it the [`Context`], which has
 //! everything that replicas share.
 
-mod addressee;
-mod admission;
-mod agenda;
-mod backoff;
-mod catch_up;
+mod client;
 mod context;
-mod departures;
-mod direct_get;
-mod election_log;
 mod input;
 mod lifecycle;
 mod long_work;
-mod maintenance;
-mod moves;
-mod open_blocks;
-mod pull_timer;
 mod raft;
-mod refusal;
-mod reopens;
 mod replica;
 mod replicas;
-mod reports;
-mod resources;
-mod scrub;
-mod sessions;
-mod snapshot_source;
-mod space;
-mod spreading;
-mod tasks;
-mod waiting;
-mod wal_queue;
+mod snapshots;
+mod upkeep;
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -63,16 +42,21 @@ use crate::runtime::input::{
 };
 use crate::runtime::shared::Shared;
 use crate::storage::final_logs;
+pub(crate) use context::resources::Resources;
 use context::{Context, Phase};
+use lifecycle::moves::{Move, Moves};
+use lifecycle::spreading::Spreader;
 use long_work::LongWork;
-use maintenance::Maintenance;
-use moves::{Move, Moves};
-use open_blocks::OpenBlocks;
 use replica::{Occasion, Replica, Stage};
 use replicas::Replicas;
-pub(crate) use resources::Resources;
-use spreading::Spreader;
-use tasks::Tasks;
+use snapshots::catch_up;
+use snapshots::snapshot_source;
+use upkeep::maintenance::Maintenance;
+use upkeep::open_blocks;
+use upkeep::open_blocks::OpenBlocks;
+use upkeep::reports;
+use upkeep::space;
+use upkeep::tasks::Tasks;
 
 /// In a turn with at most this many inputs, the shard may write the WAL itself.
 const SMALL_TURN_INPUTS: usize = 8;

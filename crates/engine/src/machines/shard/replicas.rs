@@ -13,8 +13,8 @@ use api::error::jetstream::ErrorCode;
 use hashbrown::HashMap;
 use multiraft::GroupId;
 
-use super::addressee::Addressee;
 use super::context::Context;
+use super::context::addressee::Addressee;
 use super::replica::{EarlyInput, Replica};
 use crate::base::health::Fault;
 use crate::runtime::input::{Assign, ClientInput, StreamInput};

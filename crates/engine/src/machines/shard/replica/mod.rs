@@ -10,29 +10,19 @@
 //! | `integrity` | Digest checks and repairs |
 //! | `recovery` | The rest of the log of a copy that has left its group, and the fate of its files |
 //! | `clients` | Subscriptions, requests, waiting input, read barriers, and pulls that follow a leader change |
+//! | `reports` | The status, and the durable consumers that the meta leader records |
+//!
+//! The methods of [`Replica`] are in `turn` and `role`.
 
-mod checkpoint;
-mod client_input;
 mod clients;
-mod durable_reports;
-mod effects;
-mod entries;
 mod integrity;
 mod leadership;
 mod local;
 mod log;
-mod lost_updates;
-mod membership;
-mod open;
-mod pull_inboxes;
-mod quarantine;
 mod recovery;
-mod replica_reads;
+mod reports;
 mod role;
-mod shard_move;
-mod stage;
-mod status;
-mod succession;
+mod turn;
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -42,20 +32,21 @@ use store::Timestamp;
 use crate::machines::shard::context::Context;
 use crate::runtime::input::Assign;
 pub(super) use clients::EarlyInput;
+use clients::pull_inboxes::PullInboxes;
+use clients::replica_reads::ReplicaReads;
 use clients::{Clients, Subscriber};
-use durable_reports::DurableReports;
 use integrity::Integrity;
 pub(super) use integrity::serve_repair;
 use leadership::Leadership;
 pub(super) use leadership::Occasion;
 pub(super) use local::Local;
+pub(super) use local::stage::Stage;
 use log::{Checkpointer, Log};
-pub(super) use open::{Retry, Unopened};
-use pull_inboxes::PullInboxes;
 use recovery::Recovery;
-use replica_reads::ReplicaReads;
-pub(super) use stage::Stage;
-use status::Reporter;
+use reports::durable_reports::DurableReports;
+use reports::lost_updates;
+use reports::status::Reporter;
+pub(super) use role::open::{Retry, Unopened};
 
 pub(super) struct Replica {
     pub(super) local: Local,

@@ -11,8 +11,8 @@ use api::jetstream::staging::is_staged;
 
 use super::interest::{SYSTEM_QUEUE, ack_subjects, direct_subjects, domain_subjects, pull_subjects};
 use crate::directory::StreamEntry;
+use crate::machines::shard::client::waiting::Waiting;
 use crate::machines::shard::context::Context;
-use crate::machines::shard::waiting::Waiting;
 use crate::runtime::handlers::{ApiHandler, PublishHandler, Subscriptions};
 use crate::runtime::input::{Assign, ClientInput};
 

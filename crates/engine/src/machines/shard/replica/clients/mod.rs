@@ -5,8 +5,10 @@ mod early_input;
 mod handover;
 mod interest;
 mod output;
+pub(super) mod pull_inboxes;
 mod read_barriers;
 mod relay;
+pub(super) mod replica_reads;
 mod requests;
 
 use std::time::Duration;
@@ -17,10 +19,9 @@ use jetstream::stream::Input;
 use jetstream::{Request, Token};
 
 use super::local::Local;
-use super::replica_reads::takes_gets_as_follower;
-use super::stage::Stage;
+use super::local::stage::Stage;
+use crate::machines::shard::client::waiting::Waiting;
 use crate::machines::shard::context::Context;
-use crate::machines::shard::waiting::Waiting;
 use crate::runtime::input::Respond;
 use current_gets::CurrentGets;
 pub(super) use current_gets::needs_confirmation;
@@ -29,6 +30,7 @@ use handover::{Courier, Handover};
 use interest::Interest;
 pub(super) use interest::Subscriber;
 use read_barriers::ReadBarriers;
+use replica_reads::takes_gets_as_follower;
 use requests::Requests;
 
 /// After withdrawing its interest, a leader serves for this time and a round trip, because messages may be on their way

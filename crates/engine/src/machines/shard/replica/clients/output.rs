@@ -7,7 +7,7 @@ use super::Clients;
 use super::read_barriers::{ReadBarriers, is_output};
 use crate::machines::shard::context::{Context, Phase};
 use crate::machines::shard::replica::local::Local;
-use crate::machines::shard::replica::stage::Stage;
+use crate::machines::shard::replica::local::stage::Stage;
 
 impl Clients {
     pub(crate) fn deliver(&self, local: &mut Local, cx: &mut Context) {

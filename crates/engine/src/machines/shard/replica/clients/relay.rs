@@ -5,7 +5,7 @@ use jetstream::consumer::AckTokens;
 
 use crate::base::message::{Ack, Inbound};
 use crate::base::reply::Reply;
-use crate::machines::shard::direct_get;
+use crate::machines::shard::client::direct_get;
 use crate::peer::frame::{HandoverFrame, RelayFrame, StreamFrame};
 use crate::runtime::input::ClientInput;
 

@@ -10,7 +10,7 @@ use jetstream::stream::transfer;
 use multiraft::NodeId;
 
 use super::local::Local;
-use super::stage::Stage;
+use super::local::stage::Stage;
 use crate::catalogue::ReplicaId;
 use crate::machines::shard::context::Context;
 use crate::peer::frame::Check;

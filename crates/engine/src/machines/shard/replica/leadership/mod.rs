@@ -9,7 +9,7 @@ use api::error::jetstream::ErrorCode;
 
 use super::integrity::Integrity;
 use super::local::Local;
-use super::stage::Stage;
+use super::local::stage::Stage;
 use crate::base::host::Lane;
 use crate::catalogue::ReplicaId;
 use crate::machines::shard::context::Context;

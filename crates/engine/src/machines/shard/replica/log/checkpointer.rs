@@ -12,8 +12,8 @@ use store::stream::{CheckpointJob, Error as StoreError, OpenPart};
 use crate::base::wal_batch::Record;
 use crate::machines::shard::context::Context;
 use crate::machines::shard::replica::local::Local;
-use crate::machines::shard::replica::recovery::StoreCondition;
-use crate::machines::shard::replica::stage::Stage;
+use crate::machines::shard::replica::local::condition::StoreCondition;
+use crate::machines::shard::replica::local::stage::Stage;
 use crate::runtime::input::JobResult;
 use crate::runtime::shared::Shared;
 

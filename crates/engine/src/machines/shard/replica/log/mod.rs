@@ -11,8 +11,8 @@ use multiraft::{Entry, Ticket};
 use store::Timestamp;
 use store::disk::Failure;
 
+use super::local::stage::Stage;
 use super::local::{Local, Replication};
-use super::stage::Stage;
 use crate::base::settings::SyncPolicy;
 use crate::base::wal_batch::Record;
 use crate::machines::shard::context::{Context, Phase};

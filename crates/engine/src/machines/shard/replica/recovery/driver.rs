@@ -6,11 +6,11 @@ use jetstream::Stream;
 use store::disk::Failure;
 use store::stream::has_returned_block;
 
-use super::condition::StoreCondition;
 use super::machine::{Action, AfterSave, Event, Facts};
 use super::salvage::apply_after_hole;
 use crate::machines::shard::context::Context;
 use crate::machines::shard::replica::Replica;
+use crate::machines::shard::replica::local::condition::StoreCondition;
 use crate::storage::discard::delete_set_aside;
 use crate::storage::evidence::{Cause, Contents, Epoch, Evidence, Proof, judge};
 use crate::storage::layout::OpenHints;

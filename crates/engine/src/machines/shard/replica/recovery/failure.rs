@@ -8,11 +8,11 @@ use jetstream::stream::Input;
 use store::disk::Failure;
 use store::stream::Damage;
 
-use super::condition::StoreCondition;
 use super::machine::Event;
 use crate::base::health::Fault;
 use crate::machines::shard::context::Context;
 use crate::machines::shard::replica::Replica;
+use crate::machines::shard::replica::local::condition::StoreCondition;
 use crate::runtime::input::Assign;
 use crate::storage::raft_log::GroupLog;
 

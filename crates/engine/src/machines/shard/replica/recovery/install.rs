@@ -11,7 +11,7 @@ use super::machine::Event;
 use crate::machines::shard::context::Context;
 use crate::machines::shard::replica::Replica;
 use crate::machines::shard::replica::local::Local;
-use crate::machines::shard::replica::stage::Stage;
+use crate::machines::shard::replica::local::stage::Stage;
 use crate::peer::frame::SnapshotPoint;
 use crate::storage::evidence::Cause;
 use crate::storage::set_aside;

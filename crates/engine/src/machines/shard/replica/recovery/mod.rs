@@ -1,9 +1,8 @@
 //! What becomes of a copy that cannot continue in its group: it is saved, set aside, deleted or replaced.
 //!
 //! `machine` decides, with the verdicts of `storage::evidence`, and `driver` carries out its actions. Only this folder
-//! changes a replica's [`Recovery`] and [`StoreCondition`].
+//! changes a replica's [`Recovery`] and `StoreCondition`.
 
-mod condition;
 mod driver;
 mod failure;
 mod install;
@@ -12,7 +11,6 @@ mod salvage;
 #[cfg(test)]
 mod tests;
 
-pub(super) use condition::StoreCondition;
 pub(super) use driver::Outcome;
 pub(super) use machine::{AfterSave, Event, Recovery};
 pub(super) use salvage::{apply_after_hole, apply_entries};

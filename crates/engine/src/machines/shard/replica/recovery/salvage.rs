@@ -9,13 +9,13 @@ use jetstream::stream::transfer::Installer;
 use multiraft::{Entry, Position};
 use store::disk::Failure;
 
-use super::condition::StoreCondition;
 use super::machine::{AfterSave, Event, Save};
 use crate::catalogue::ReplicaId;
 use crate::machines::shard::context::Context;
 use crate::machines::shard::replica::Replica;
 use crate::machines::shard::replica::local::Local;
-use crate::machines::shard::replica::stage::Stage;
+use crate::machines::shard::replica::local::condition::StoreCondition;
+use crate::machines::shard::replica::local::stage::Stage;
 use crate::peer::frame::Survivor;
 use crate::planning::quorum::FinalLog;
 use crate::storage::raft_log::{AfterHole, Tail, is_command, position};
