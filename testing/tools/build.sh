@@ -10,12 +10,13 @@ mkdir -p "$target"
 # Two builds of the same state wait for each other instead of doing the work twice.
 exec 9>"$target/.lock"
 flock 9
+# The tag leaves out nats-server's test instrumentation, as its own releases do.
 for package in $(go list -f '{{.ImportPath}}' tool); do
   name=${package%/v[0-9]*}
   name=${name##*/}
   if [ ! -x "$target/$name" ]; then
     echo "building $name" >&2
-    CGO_ENABLED=0 go build -trimpath -ldflags '-s -w' -o "$target/$name.partial" "$package" >&2
+    CGO_ENABLED=0 go build -trimpath -tags no_antithesis_sdk -ldflags '-s -w' -o "$target/$name.partial" "$package" >&2
     mv "$target/$name.partial" "$target/$name"
   fi
 done
