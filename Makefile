@@ -151,7 +151,7 @@ codegen: ## Regenerate the files that are derived from Rust types
 	$(XTASK) codegen
 
 .PHONY: docs
-docs: ## Build the manual as a site in target/site; needs npm and Python 3.11 or later
+docs: ## Build the manual as a site in target/site; needs npm and Python 3.15
 	@venv="$(TARGET)/site-venv"
 	if ! cmp -s testing/site/requirements.txt "$$venv/requirements.txt"; then
 	  python3 -m venv --clear "$$venv"

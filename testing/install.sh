@@ -39,19 +39,15 @@ provide() {
   type -P "${@:2}" > /dev/null || from_conda "$@"
 }
 
-# The console's linter loads ES modules with `require`, which older versions of Node.js cannot do.
 has_node() {
-  type -P npm > /dev/null && node -e 'process.exit(process.features.require_module ? 0 : 1)' 2> /dev/null
+  type -P npm > /dev/null && node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)' 2> /dev/null
 }
 
-# The tests use the API of Paho 1, which conda-forge does not have.
 provide_paho() {
-  local version=1.6.1 python=3.11
+  local version=2.2.0
   local directory=$cache/python/paho-mqtt-$version
-  if [ ! -x /usr/bin/python3 ] || /usr/bin/python3 -c 'import paho.mqtt' 2> /dev/null; then return; fi
-  from_conda python=$python &&
-    install_once "$directory" "$cache/conda/python-$python/bin/python" -m pip install --quiet --target "$directory" \
-      paho-mqtt==$version &&
+  provide python=3.15 python3 &&
+    install_once "$directory" python3 -m pip install --quiet --target "$directory" paho-mqtt==$version &&
     export PYTHONPATH=$directory${PYTHONPATH:+:$PYTHONPATH}
 }
 
@@ -103,6 +99,7 @@ install_for() {
   PATH=$PATH:/usr/sbin
   from_debian cc:gcc git:git curl:curl ps:procps flock:util-linux openssl:openssl strip:binutils script:bsdutils \
     update-ca-certificates:ca-certificates
+  # This Go fetches the newer one that go.mod names.
   provide go-nocgo=1.26 go gofmt
   for stage; do
     case $stage in
@@ -112,20 +109,19 @@ install_for() {
         provide actionlint=1.7.12 actionlint
         provide docker-compose=5.5.1 docker-compose
         from_debian systemd-analyze:systemd luacheck:lua-check
-        provide flake8=7.3.0 flake8
-        provide mypy=1.19.1 mypy
-        has_node || from_conda nodejs=22 node npm npx
+        provide flake8=7.4.1 flake8
+        provide mypy=2.3.0 mypy
+        has_node || from_conda nodejs=26 node npm npx
         ;;
       console)
-        has_node || from_conda nodejs=22 node npm npx
+        has_node || from_conda nodejs=26 node npm npx
         from_debian "${MYELIN_CHROMIUM:-chromium}:chromium"
         ;;
       broker | r3 | static)
         provide mosquitto=2.0.20 mosquitto mosquitto_pub mosquitto_sub
-        from_debian /usr/bin/python3:python3
         provide_paho
         if [ -n "$long" ]; then
-          has_node || from_conda nodejs=22 node npm npx
+          has_node || from_conda nodejs=26 node npm npx
           from_debian ip:iproute2 "${MYELIN_CHROMIUM:-chromium}:chromium"
         fi
         ;;

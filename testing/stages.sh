@@ -35,7 +35,7 @@ missing() {
 
 # Prints a reason for `skipped` if Node.js is missing or too old.
 no_javascript() {
-  has_node || echo "needs npm and Node.js 20.19, 22.12 or later"
+  has_node || echo "needs npm and Node.js 26"
 }
 
 # Runs a command with a time limit. A failure is recorded in the caller's `status`.

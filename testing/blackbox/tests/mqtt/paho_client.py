@@ -23,7 +23,7 @@ def main() -> None:
     parser.add_argument("--transport", default="tcp")
     args = parser.parse_args()
 
-    client = mqtt.Client(args.id, False, transport=args.transport)
+    client = mqtt.Client(mqtt.CallbackAPIVersion.VERSION2, args.id, False, transport=args.transport)
     client.reconnect_delay_set(1, 1)
     client.on_message = show
     client.connect("127.0.0.1", args.port)

@@ -10,7 +10,7 @@ use tokio::process::{Child, ChildStdout, Command};
 use super::cluster::{self, await_drained, lead_all};
 use super::{await_state, myelin, server};
 
-const PYTHON: &str = "/usr/bin/python3";
+const PYTHON: &str = "python3";
 const PAHO_CLIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/mqtt/paho_client.py");
 
 #[derive(Clone, Copy, PartialEq, Eq)]
