@@ -2,7 +2,7 @@
 # and operator.
 # `make image` writes the same images without a container engine.
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 # Shown by --version.

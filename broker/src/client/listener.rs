@@ -221,7 +221,7 @@ impl Handshake<'_> {
         };
         if !is_tls_first {
             // The load balancer's address is not disclosed.
-            let peer = Some(self.peer).filter(|_| !awaits_proxy);
+            let peer = (!awaits_proxy).then_some(self.peer);
             socket.write_all(&self.service.bus.early_info(self.id, peer, self.nonce)).await?;
         }
         if awaits_proxy {

@@ -67,7 +67,7 @@ pub(super) fn split(text: &str) -> Option<(String, u16)> {
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     let is_valid = (1..=HOST_BYTES_MAX).contains(&host.len())
         && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:".contains(&byte));
-    Some((host.to_owned(), port.parse().ok()?)).filter(|_| is_valid)
+    is_valid.then_some((host.to_owned(), port.parse().ok()?))
 }
 
 #[cfg(test)]

@@ -16,9 +16,7 @@ impl Counter {
 
     /// A permit for `amount`, unless the sum would then exceed `max`.
     pub fn try_take(&self, amount: u64, max: u64) -> Option<Permit<1>> {
-        self.0
-            .fetch_update(Relaxed, Relaxed, |sum| sum.checked_add(amount).filter(|sum| *sum <= max))
-            .ok()?;
+        self.0.try_update(Relaxed, Relaxed, |sum| sum.checked_add(amount).filter(|sum| *sum <= max)).ok()?;
         Some(Permit { counters: [self.clone()], amount: amount.into() })
     }
 }

@@ -213,7 +213,7 @@ fn longest_step_of_a_snapshot() {
             }
         }
         follower.checkpoint(&mut checkpoint);
-        assert_eq!(follower.stream.items(), leader.stream.items());
+        assert_eq!(follower.stream.view().items(), leader.stream.view().items());
         println!("{name}: pin {pin:.1?}, longest of {steps} steps {step:.1?}, checkpoint {checkpoint:.1?}");
     }
 }

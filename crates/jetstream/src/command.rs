@@ -259,7 +259,7 @@ pub struct Sequences<'a>(&'a [u8]);
 impl Sequences<'_> {
     /// Decodes the sequences.
     pub fn iter(&self) -> impl Iterator<Item = u64> {
-        self.0.chunks_exact(8).filter_map(|bytes| bytes.try_into().ok().map(u64::from_le_bytes))
+        self.0.as_chunks().0.iter().copied().map(u64::from_le_bytes)
     }
 }
 

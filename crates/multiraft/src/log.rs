@@ -18,7 +18,7 @@ pub(crate) struct Log {
     written: u64,
     last: u64,
     /// The first position of each term.
-    runs: SmallVec<[Position; 2]>,
+    runs: SmallVec<Position, 2>,
     tail: VecDeque<Entry>,
     tail_bytes: u64,
     /// Indexes of the membership entries after `applied`.

@@ -20,6 +20,7 @@ pub(crate) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::ne
     // TLS 1.3 uses only the first algorithm of a scheme. TLS 1.2 does not tie the hash to a curve.
     const SHA512: &[&dyn SignatureVerificationAlgorithm] =
         &[&Ecdsa::P521Sha512, &Ecdsa::P384Sha512, &Ecdsa::P256Sha512];
+    #[expect(deprecated, reason = "ring has no post-quantum algorithms: docs/decisions/0002-tls.md")]
     let ring = rustls::crypto::ring::default_provider().signature_verification_algorithms;
     let mut mapping = ring.mapping.to_vec();
     for (scheme, algorithms) in &mut mapping {

@@ -1,7 +1,7 @@
 //! The crypto provider, and certificates paired with their private keys.
 
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::{default_provider, sign};
+use rustls::crypto::ring::{self, sign};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use x509_parser::prelude::{FromDer, X509Certificate};
@@ -23,8 +23,9 @@ pub enum KeyError {
 }
 
 /// ring's algorithms, extended with P-521 and with SHA-512 for all ECDSA curves.
+#[expect(deprecated, reason = "ring has no post-quantum algorithms: docs/decisions/0002-tls.md")]
 pub fn provider() -> CryptoProvider {
-    CryptoProvider { signature_verification_algorithms: *ecdsa::ALGORITHMS, ..default_provider() }
+    CryptoProvider { signature_verification_algorithms: *ecdsa::ALGORITHMS, ..ring::default_provider() }
 }
 
 /// Pairs a chain, leaf first, with its key. Unlike rustls, this accepts X.509 v1 certificates and P-521 keys.

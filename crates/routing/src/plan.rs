@@ -137,7 +137,7 @@ pub struct PlanBuilder<'p, S> {
     plan: &'p mut Plan<S>,
     is_replication: bool,
     /// Positions of the routes and gateways.
-    others: SmallVec<[usize; 8]>,
+    others: SmallVec<usize, 8>,
     /// Positions of the leafnodes after the first [`SCAN_MAX`] links, by connection and import.
     leafs: Option<HashMap<(u64, usize), usize>>,
 }

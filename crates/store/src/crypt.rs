@@ -360,7 +360,7 @@ impl FileKey {
 
     fn next_nonce(&self) -> Result<[u8; NONCE_BYTES], Error> {
         let next = |count: u32| (count < FRAMES_MAX).then(|| count + 1);
-        let count = self.frame_count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        let count = self.frame_count.try_update(Ordering::Relaxed, Ordering::Relaxed, next);
         let count = count.map_err(|_| Error::Exhausted)?;
         let mut nonce = [0; NONCE_BYTES];
         nonce[..8].copy_from_slice(&self.nonce_prefix);

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use crd::nats_autoscaler::NatsAutoscalerSpec;
 use crd::nats_autoscaler::source::Source;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use super::*;

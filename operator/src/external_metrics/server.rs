@@ -15,7 +15,6 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use k8s_openapi::jiff::Timestamp;
 use parking_lot::Mutex;
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -93,7 +92,7 @@ fn encryption(keys: &Keys, front: &FrontProxy) -> Result<Arc<ServerConfig>, Erro
     for authority in &front.authorities {
         roots.add(authority.clone()).map_err(|error| failed(error.to_string()))?;
     }
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(pki::provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
         .build()
         .map_err(|error| failed(error.to_string()))?;

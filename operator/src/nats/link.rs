@@ -316,7 +316,7 @@ mod tests {
         let chain =
             CertificateDer::pem_slice_iter(issued.certificate.as_bytes()).collect::<Result<_, _>>().unwrap();
         let key = PrivateKeyDer::from_pem_slice(issued.key.as_bytes()).unwrap();
-        let server = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let server = ServerConfig::builder_with_provider(Arc::new(pki::provider()))
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth()

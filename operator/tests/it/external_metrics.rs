@@ -312,7 +312,7 @@ async fn past(world: &World, address: SocketAddr, who: Option<Shown>, headers: &
     let secret = world.api::<Secret>().get(SERVICE).await.unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(text(&secret, "ca.crt").unwrap().as_bytes()).unwrap()).unwrap();
-    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let config = ClientConfig::builder_with_provider(Arc::new(pki::provider()))
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_root_certificates(roots);

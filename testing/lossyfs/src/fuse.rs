@@ -3,12 +3,13 @@
 use std::ffi::OsStr;
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
-    LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
-    ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
+    LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
+    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr,
+    WriteFlags,
 };
 use parking_lot::Mutex;
 
@@ -22,8 +23,6 @@ const GENERATION: Generation = Generation(0);
 /// Unit of the blocks that a file takes.
 const BLOCK: u64 = 512;
 const NAME_MAX: u32 = 255;
-/// `FALLOC_FL_KEEP_SIZE`.
-const KEEP_SIZE: i32 = 1;
 
 /// Answers the kernel from a model that others crash.
 pub(crate) struct Served(pub(crate) Arc<Mutex<Model>>);
@@ -44,8 +43,8 @@ fn attr(request: &Request, of: &Attributes) -> FileAttr {
         kind: kind(of.is_directory),
         perm: of.mode,
         nlink: if of.is_directory { 2 } else { 1 },
-        uid: request.uid(),
-        gid: request.gid(),
+        uid: request.uid().unwrap_or_default(),
+        gid: request.gid().unwrap_or_default(),
         rdev: 0,
         blksize: PAGE as u32,
         flags: 0,
@@ -54,11 +53,6 @@ fn attr(request: &Request, of: &Attributes) -> FileAttr {
 
 fn kind(is_directory: bool) -> FileType {
     if is_directory { FileType::Directory } else { FileType::RegularFile }
-}
-
-/// The permission bits of a mode.
-fn permissions(mode: u32, umask: u32) -> u16 {
-    (mode & !umask & 0o7777) as u16
 }
 
 impl Served {
@@ -124,25 +118,16 @@ impl Filesystem for Served {
         &self,
         request: &Request,
         node: INodeNo,
-        mode: Option<u32>,
-        _uid: Option<u32>,
-        _gid: Option<u32>,
-        size: Option<u64>,
-        _atime: Option<TimeOrNow>,
-        _mtime: Option<TimeOrNow>,
-        _ctime: Option<SystemTime>,
-        _handle: Option<FileHandle>,
-        _crtime: Option<SystemTime>,
-        _chgtime: Option<SystemTime>,
-        _bkuptime: Option<SystemTime>,
-        _flags: Option<BsdFileFlags>,
+        changes: SetAttr,
+        _: Option<FileHandle>,
+        _kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
         self.attributes(request, node, reply, |model| {
-            if let Some(mode) = mode {
-                model.set_mode(node.0, permissions(mode, 0))?;
+            if let Some(mode) = changes.mode {
+                model.set_mode(node.0, mode.bits())?;
             }
-            size.map_or(Ok(()), |size| model.set_len(node.0, size))
+            changes.size.map_or(Ok(()), |size| model.set_len(node.0, size))
         });
     }
 
@@ -151,11 +136,13 @@ impl Filesystem for Served {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        mode: Mode,
+        umask: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        self.entry(request, reply, |model| model.create(parent.0, name, permissions(mode, umask), true));
+        self.entry(request, reply, |model| model.create(parent.0, name, (mode - umask).bits(), true));
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -174,6 +161,7 @@ impl Filesystem for Served {
         to_parent: INodeNo,
         to_name: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         self.empty(reply, |model| {
@@ -192,13 +180,16 @@ impl Filesystem for Served {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        _flags: i32,
+        mode: Mode,
+        umask: Mode,
+        _: OpenFlags,
+        _kill_suid_gid: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let mut model = self.0.lock();
-        let created = model.create(parent.0, name, permissions(mode, umask), false).and_then(|number| {
+        let created = model.create(parent.0, name, (mode - umask).bits(), false).and_then(|number| {
             let handle = model.open(number)?;
             Ok((model.attributes(number)?, handle))
         });
@@ -212,7 +203,7 @@ impl Filesystem for Served {
         }
     }
 
-    fn open(&self, _: &Request, node: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, node: INodeNo, _: OpenFlags, _kill_suid_gid: bool, reply: ReplyOpen) {
         self.opened(node, FopenFlags::FOPEN_DIRECT_IO, reply);
     }
 
@@ -325,13 +316,13 @@ impl Filesystem for Served {
         _handle: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         self.empty(reply, |model| match mode {
             // Space is not set aside: the capacity is for what is written.
-            KEEP_SIZE => Ok(()),
-            0 => {
+            FallocateFlags::FALLOC_FL_KEEP_SIZE => Ok(()),
+            _ if mode.is_empty() => {
                 let len = model.attributes(node.0)?.len;
                 model.set_len(node.0, len.max(offset.saturating_add(length)))
             }

@@ -9,12 +9,13 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, SanType,
 };
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use sha2::{Digest, Sha256};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::client::{Client, Io};
 use crate::wait::{PATIENCE, within};
@@ -116,6 +117,15 @@ impl Identity {
         &self.pem
     }
 
+    /// Accepts TLS connections with this certificate, and asks for none.
+    pub fn acceptor(&self) -> TlsAcceptor {
+        let builder =
+            made(ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions());
+        let key = PrivatePkcs8KeyDer::from(self.key.serialize_der()).into();
+        Arc::new(made(builder.with_no_client_auth().with_single_cert(vec![self.certificate.clone()], key)))
+            .into()
+    }
+
     /// The private key.
     pub fn key_pem(&self) -> String {
         self.key.serialize_pem()
@@ -134,7 +144,7 @@ impl Identity {
 
     /// What `pinned_certs` lists: SHA-256 of the public key, in hex.
     pub fn pin(&self) -> String {
-        Sha256::digest(self.public_key_der()).iter().map(|byte| format!("{byte:02x}")).collect()
+        data_encoding::HEXLOWER.encode(&Sha256::digest(self.public_key_der()))
     }
 
     /// Writes `<name>-cert.pem` and `<name>-key.pem` into a directory.
@@ -225,11 +235,15 @@ impl Returning {
     }
 }
 
+#[expect(deprecated, reason = "ring has no post-quantum algorithms: docs/decisions/0002-tls.md")]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
 fn client_config(authority: &Authority, identity: Option<&Identity>) -> ClientConfig {
     let mut roots = RootCertStore::empty();
     made(roots.add(authority.certificate.clone()));
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = made(ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions());
+    let builder = made(ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions());
     let builder = builder.with_root_certificates(roots);
     match identity {
         None => builder.with_no_client_auth(),

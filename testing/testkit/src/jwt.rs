@@ -66,7 +66,7 @@ impl Key {
     pub fn issue(&self, claims: Value) -> String {
         let mut all = merged(json!({"iss": self.public(), "iat": now(), "nats": {"version": 2}}), claims);
         if all.get("jti").is_none() {
-            all["jti"] = format!("{:X}", Sha256::digest(all.to_string())).into();
+            all["jti"] = data_encoding::HEXUPPER.encode(&Sha256::digest(all.to_string())).into();
         }
         let signed = [HEADER, &all.to_string()].map(|part| URL_SAFE_NO_PAD.encode(part)).join(".");
         format!("{signed}.{}", self.sign(&signed))

@@ -42,7 +42,8 @@ impl Volume {
         if !is_mounted {
             crate::skip("cannot mount a tmpfs");
         }
-        Some(Self { holder, path, _mount_point: mount_point }).filter(|_| is_mounted)
+        let volume = Self { holder, path, _mount_point: mount_point };
+        is_mounted.then_some(volume)
     }
 
     /// Its root directory.

@@ -84,7 +84,7 @@ impl LogFile {
         let name = format!(
             "{}.{}",
             self.path.display(),
-            now().to_zoned(time_zone::local()).strftime(ROTATED_FORMAT)
+            now().to_zoned_datetime(time_zone::local()).strftime(ROTATED_FORMAT)
         );
         std::fs::rename(&self.path, name)?;
         self.file = OpenOptions::new().create(true).append(true).open(&self.path)?;
@@ -154,7 +154,7 @@ impl Sink {
         let (pid, level, message) = (std::process::id(), line.level, &line.message);
         let time = self.options.logtime.then(|| {
             let zone = if self.options.logtime_utc { TimeZone::UTC } else { time_zone::local() };
-            line.time.to_zoned(zone).strftime("%Y/%m/%d %H:%M:%S%.6f").to_string()
+            line.time.to_zoned_datetime(zone).strftime("%Y/%m/%d %H:%M:%S%.6f").to_string()
         });
         match self.options.format {
             LogFormat::Text => {

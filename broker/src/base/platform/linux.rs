@@ -5,7 +5,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use tikv_jemalloc_ctl::{Access, AsName};
+use tikv_jemalloc_ctl::{arenas, raw};
 
 /// `OVERLAYFS_SUPER_MAGIC`; see statfs(2).
 const OVERLAY_FS: rustix::fs::FsWord = 0x794c_7630;
@@ -71,12 +71,16 @@ pub(crate) fn anonymous_memory() -> Option<u64> {
 }
 
 /// Makes the allocator return its free pages to the system now.
+#[allow(unsafe_code, reason = "tikv-jemalloc-ctl has no typed access to the options of one arena")]
 pub(crate) fn release_free_memory() {
-    let arenas: u32 = b"arenas.narenas\0".name().read().unwrap_or(0);
-    for option in (0..arenas).map(|arena| format!("arena.{arena}.dirty_decay_ms\0")) {
+    for arena in 0..arenas::narenas::read().unwrap_or(0) {
+        let option = format!("arena.{arena}.dirty_decay_ms\0").into_bytes();
         // A delay of zero purges the arena. One that no thread has used has no options.
-        if let Ok(delay @ 1_isize..) = option.name().read() {
-            let _ = option.name().write(0_isize).and_then(|()| option.name().write(delay));
+        // SAFETY: the option is an `ssize_t`, and may be changed at any time.
+        unsafe {
+            if let Ok(delay @ 1_isize..) = raw::read(&option) {
+                let _ = raw::write(&option, 0_isize).and_then(|()| raw::write(&option, delay));
+            }
         }
     }
 }

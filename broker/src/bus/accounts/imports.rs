@@ -135,7 +135,7 @@ impl Imports {
             return account.set_streams(Vec::new());
         };
         for import in &spec.imports {
-            self.importers.entry_ref(import.account.as_str()).or_default().insert(name.into());
+            self.importers.entry(import.account.as_str().into()).or_default().insert(name.into());
         }
         let entry = Entry { account: Arc::clone(account), spec: Arc::clone(spec) };
         self.nodes.insert(name.into(), Node { entry, links, errors });

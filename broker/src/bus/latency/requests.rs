@@ -49,7 +49,8 @@ impl Requests {
         start_sweeper: impl FnOnce(),
     ) -> bool {
         let interest = &measurement.importer.interest;
-        let subscribed_at = Some(interest.generation()).filter(|_| interest.has_interest(&measurement.reply));
+        let generation = interest.generation();
+        let subscribed_at = interest.has_interest(&measurement.reply).then_some(generation);
         let mut state = self.0.lock();
         let open = state.accounts.entry(measurement.exporter.name().into()).or_default();
         if open.len() >= OPEN_MAX {

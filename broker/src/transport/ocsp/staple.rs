@@ -199,7 +199,7 @@ impl Source {
             return Err(FetchError::NoResponder.into());
         }
         let timeout = if settings.is_required { TIMEOUT } else { TIMEOUT_OPTIONAL };
-        let name = format!("{:x}", Sha256::digest(leaf));
+        let name = data_encoding::HEXLOWER.encode(&Sha256::digest(leaf));
         Ok(Self {
             file: credential.file.clone(),
             query,

@@ -4,7 +4,7 @@ use croner::parser::{CronParser, Seconds, Year};
 use croner::{CronPattern, Weekday};
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Timestamp, ToSpan, Zoned};
+use jiff::{SignedDuration, Timestamp, ToSpan, ZonedDateTime};
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
@@ -54,15 +54,17 @@ impl Schedule {
 
     /// Whether it is in force. One that cannot be read never is.
     #[must_use]
-    pub fn is_in_force(&self, now: Timestamp) -> bool {
-        let (Ok(cron), Ok(zone), Ok(duration)) =
-            (Cron::parse(&self.cron), self.zone(), self.duration.parse())
+    pub fn is_in_force(&self, now: k8s_openapi::jiff::Timestamp) -> bool {
+        // k8s-openapi has an older version of jiff.
+        let now = Timestamp::from_nanosecond(now.as_nanosecond());
+        let (Ok(cron), Ok(zone), Ok(duration), Ok(now)) =
+            (Cron::parse(&self.cron), self.zone(), self.duration.parse(), now)
         else {
             return false;
         };
         let longest = SignedDuration::from_hours(24 * DAYS_MAX);
         let duration = SignedDuration::try_from(duration).map_or(longest, |duration| duration.min(longest));
-        let now = now.to_zoned(zone);
+        let now = now.to_zoned_datetime(zone);
         let mut day = now.date();
         for _ in 0..=DAYS_MAX {
             if cron.is_on(day) && cron.times_on(day, &now).any(|start| covers(&start, duration, &now)) {
@@ -77,7 +79,7 @@ impl Schedule {
     }
 }
 
-fn covers(start: &Zoned, duration: SignedDuration, now: &Zoned) -> bool {
+fn covers(start: &ZonedDateTime, duration: SignedDuration, now: &ZonedDateTime) -> bool {
     let since = now.timestamp().duration_since(start.timestamp());
     !since.is_negative() && since < duration
 }
@@ -110,13 +112,17 @@ impl Cron {
     }
 
     /// The start times on a day, in the time zone of `like`. A time skipped by daylight saving moves forward.
-    fn times_on<'a>(&'a self, date: Date, like: &'a Zoned) -> impl Iterator<Item = Zoned> + 'a {
+    fn times_on<'a>(
+        &'a self,
+        date: Date,
+        like: &'a ZonedDateTime,
+    ) -> impl Iterator<Item = ZonedDateTime> + 'a {
         (0..24)
             .filter(|hour| self.0.hour_match(unsigned(*hour)).unwrap_or(false))
             .flat_map(|hour| (0..60).map(move |minute| (hour, minute)))
             .filter(|(_, minute)| self.0.minute_match(unsigned(*minute)).unwrap_or(false))
             .filter_map(move |(hour, minute)| {
-                date.at(hour, minute, 0, 0).to_zoned(like.time_zone().clone()).ok()
+                date.at(hour, minute, 0, 0).to_zoned_datetime(like.time_zone().clone()).ok()
             })
     }
 }

@@ -81,7 +81,7 @@ impl Pace {
             let piece_bytes = self.piece_bytes.load(Relaxed);
             let turn = (dirty_bytes() > piece_bytes).then(|| self.turn.lock());
             let (piece, began) = (take_first(&mut dirty.lock(), piece_bytes), (self.clock)());
-            file.write_out(piece.clone())?;
+            file.write_out(piece)?;
             let duration = (self.clock)().saturating_sub(began);
             // A short piece that is on time says nothing about a full one.
             if turn.is_some() || duration > piece_time {

@@ -126,13 +126,13 @@ impl Calendar {
 
     fn next(&self, after: Timestamp) -> Option<Timestamp> {
         let start = Instant::from_nanosecond(i128::from(after.0)).ok()?;
-        let local = start.to_zoned(self.zone.clone()).datetime();
+        let local = start.to_zoned_datetime(self.zone.clone()).datetime();
         let mut candidate = without_fraction(local)?.checked_add(1.second()).ok()?;
         let horizon = local.checked_add(HORIZON_YEARS.years()).ok()?;
         while candidate < horizon {
             let found = self.at_or_after(candidate, horizon)?;
             // A local time in a gap moves forward by the gap. Of a repeated local time, the first counts.
-            let zoned = self.zone.to_ambiguous_zoned(found).compatible().ok()?;
+            let zoned = self.zone.to_ambiguous_zoned_datetime(found).compatible().ok()?;
             let instant = zoned.timestamp();
             if instant > start {
                 return i64::try_from(instant.as_nanosecond()).ok().map(Timestamp);

@@ -224,7 +224,7 @@ impl<S> Account<S> {
     pub fn try_connect_leafnode(&self) -> bool {
         let max = self.limits().leafnodes_max;
         let admit = |count| max.is_none_or(|max| count < max).then_some(count + 1);
-        self.leafnodes.fetch_update(Relaxed, Relaxed, admit).is_ok()
+        self.leafnodes.try_update(Relaxed, Relaxed, admit).is_ok()
     }
 
     /// Counts a leafnode connection out that `try_connect_leafnode` had counted in.
@@ -256,7 +256,7 @@ impl<S> Account<S> {
         let max = self.limits().connections_max;
         let admitted = self
             .connections
-            .fetch_update(Relaxed, Relaxed, |count| max.is_none_or(|max| count < max).then_some(count + 1));
+            .try_update(Relaxed, Relaxed, |count| max.is_none_or(|max| count < max).then_some(count + 1));
         if admitted.is_ok() {
             self.connections_total.fetch_add(1, Relaxed);
         }

@@ -104,7 +104,7 @@ fn with_groups<S>(
     deliver: &mut impl Deliver<S>,
 ) -> u32 {
     let mut receivers = 0;
-    let mut picked = SmallVec::<[(usize, &[u8]); 8]>::new();
+    let mut picked = SmallVec::<(usize, &[u8]), 8>::new();
     for group in plan.groups.iter().filter(|group| serves(&group.name)) {
         match pick(source, plan, group, random, deliver) {
             Some(Picked::Local) => receivers += 1,
@@ -112,7 +112,7 @@ fn with_groups<S>(
             None => {}
         }
     }
-    let mut names = SmallVec::<[&[u8]; 8]>::new();
+    let mut names = SmallVec::<&[u8], 8>::new();
     for (index, route) in plan.routes.iter().enumerate() {
         names.clear();
         names.extend(picked.iter().filter(|(route, _)| *route == index).map(|(_, name)| *name));

@@ -366,8 +366,7 @@ fn a_store_silently_starts_empty_only_if_the_wal_has_its_history() {
         append(&mut store, 1).unwrap();
         checkpoint(&mut store, 1).unwrap();
         drop(store);
-        let (store, recovered) =
-            FileStore::open(Arc::new(disk.clone()), Path::new(DIR), options.clone()).unwrap();
+        let (store, recovered) = FileStore::open(Arc::new(disk), Path::new(DIR), options).unwrap();
         assert_eq!((recovered.damage, messages(&store).len()), (vec![], 1));
     }
 }

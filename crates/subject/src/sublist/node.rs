@@ -4,6 +4,7 @@
 //! exists only from the second literal child on.
 
 use hashbrown::HashMap;
+use hashbrown::hash_map::EntryRef;
 
 /// Values subscribed at one place: plain ones and those of queue groups.
 #[derive(Debug)]
@@ -161,7 +162,10 @@ impl<V> Literals<V> {
             self.widen();
         }
         match self {
-            Self::Map(map) => map.entry_ref(token).or_insert_with(|| Box::new(Node::new())),
+            Self::Map(map) => match map.entry_ref(token) {
+                EntryRef::Occupied(entry) => entry.into_mut(),
+                EntryRef::Vacant(entry) => entry.insert_with_key(token.into(), Box::new(Node::new())),
+            },
             Self::Single(entry) => &mut entry.1,
             Self::None => {
                 *self = Self::Single(Box::new((token.into(), Node::new())));

@@ -114,7 +114,7 @@ impl World<'_> {
 
     /// `None` from a server that does not report them. The jobs of a crashed worker run until their ack wait ends.
     fn jobs(&self) -> Option<Jobs> {
-        let mut jobs = Some(Jobs::default()).filter(|_| self.scenario.reports_jobs)?;
+        let mut jobs = self.scenario.reports_jobs.then(Jobs::default)?;
         let crashed = self.broker.delayed.values().filter(|job| job.is_abandoned);
         let crashed = (address(usize::MAX), 0, Vec::from_iter(crashed));
         let pods = self.pods.iter().map(|(id, pod)| {

@@ -87,6 +87,7 @@ fn tls(launcher: Launcher<'_>, settings: &Settings) -> Result<Vec<Measure>> {
     let mut roots = RootCertStore::empty();
     roots.add(identity.cert.der().clone())?;
     // One cipher suite, so that both servers do the same work.
+    #[expect(deprecated, reason = "ring has no post-quantum algorithms: docs/decisions/0002-tls.md")]
     let mut provider = rustls::crypto::ring::default_provider();
     provider.cipher_suites = vec![rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256];
     let builder = ClientConfig::builder_with_provider(Arc::new(provider));

@@ -1,10 +1,7 @@
 //! Leafnodes over WebSocket and through HTTP proxies.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 
-use rustls::pki_types::PrivateKeyDer;
-use rustls::pki_types::pem::PemObject;
 use testkit::{Client, Io, Server};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -107,11 +104,7 @@ async fn proxy(hub: SocketAddr, tls: Option<TlsAcceptor>) -> SocketAddr {
 async fn a_remote_connects_through_an_http_or_https_proxy() {
     let files = Files::new();
     let hub = hub(&target(), &listener(&files.block("hub", "")), "", "").await;
-    let identity = files.authority.server("proxy");
-    let key = PrivateKeyDer::from_pem_slice(identity.key_pem().as_bytes()).unwrap();
-    let config = rustls::ServerConfig::builder().with_no_client_auth();
-    let acceptor =
-        Arc::new(config.with_single_cert(vec![identity.der().to_vec().into()], key).unwrap()).into();
+    let acceptor = files.authority.server("proxy").acceptor();
     let (trust, address) = (files.block("", ""), hub.websocket_addr());
     for (scheme, tls, lines) in [("http", None, ""), ("https", Some(acceptor), trust.as_str())] {
         let proxy = proxy(address, tls).await;

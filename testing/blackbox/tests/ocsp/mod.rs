@@ -67,6 +67,7 @@ impl Peer {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(chain("ca"));
         let key = PrivateKeyDer::from_pem_file(file(name, "key")).unwrap();
+        #[expect(deprecated, reason = "ring has no post-quantum algorithms: docs/decisions/0002-tls.md")]
         let provider = CryptoProvider { cipher_suites: suites.to_vec(), ..ring::default_provider() };
         let builder =
             ClientConfig::builder_with_provider(provider.into()).with_safe_default_protocol_versions();

@@ -8,14 +8,10 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use parking_lot::{Mutex, MutexGuard};
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as ES256, EcdsaKeyPair, KeyPair};
-use rustls::ServerConfig;
-use rustls::pki_types::PrivateKeyDer;
-use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
 use testkit::certs::{Authority, Identity};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpListener;
-use tokio_rustls::TlsAcceptor;
 
 pub(super) fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
@@ -78,7 +74,7 @@ impl Issuer {
     /// Publishes the key, over HTTPS if a certificate is given.
     pub(super) async fn start_as(key: &Key, identity: Option<Identity>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let tls = identity.as_ref().map(acceptor);
+        let tls = identity.as_ref().map(Identity::acceptor);
         let url =
             format!("{}://{}", if tls.is_some() { "https" } else { "http" }, listener.local_addr().unwrap());
         let discovery = json!({"issuer": url, "jwks_uri": format!("{url}/keys")});
@@ -101,12 +97,6 @@ impl Issuer {
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
-}
-
-fn acceptor(identity: &Identity) -> TlsAcceptor {
-    let key = PrivateKeyDer::from_pem_slice(identity.key_pem().as_bytes()).unwrap();
-    let builder = ServerConfig::builder().with_no_client_auth();
-    Arc::new(builder.with_single_cert(vec![identity.der().to_vec().into()], key).unwrap()).into()
 }
 
 async fn answer(

@@ -10,7 +10,6 @@ use testkit::jwt::Key;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 
-use super::url::acceptor;
 use super::{Issuer, is_admitted};
 use crate::target;
 
@@ -41,7 +40,7 @@ async fn unusual_responses_are_read_and_incomplete_or_oversized_ones_are_not() {
         (path(&keys[5]), response("Content-Length: 9999\r\n", token(5).as_bytes())),
         (path(&keys[6]), gzip(&(token(6) + &"x".repeat(2 << 20)))),
     ];
-    let (listener, tls) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), acceptor(&authority.server("a")));
+    let (listener, tls) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), authority.server("a").acceptor());
     let config = format!(
         "operator: \"{}\"\nresolver: \"URL(https://{}/a/b/)\"\nresolver_tls {{ ca_file: \"%DIR%/ca.pem\" }}",
         issuer.operator.jwt,

@@ -4,15 +4,12 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::json;
 use testkit::certs::{Authority, Identity};
 use testkit::jwt::{Key, now};
 use testkit::{Builder, Cluster, Io, Member, eventually};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
-use tokio_rustls::TlsAcceptor;
 
 use super::{EXPIRED, Issuer, await_admitted, connect, is_admitted, soon};
 use crate::{server, target};
@@ -36,7 +33,7 @@ impl AccountServer {
         // nats-server requests the base URL when it starts.
         let bodies = Arc::new(Mutex::new(Bodies::from([system, (String::new(), Some(String::new()))])));
         let (address, requests) = (listener.local_addr().unwrap(), Arc::<Mutex<Vec<String>>>::default());
-        let (tls, shared) = (identity.map(acceptor), (Arc::clone(&bodies), Arc::clone(&requests)));
+        let (tls, shared) = (identity.map(Identity::acceptor), (Arc::clone(&bodies), Arc::clone(&requests)));
         let task = tokio::spawn(async move {
             let mut connections = tokio::task::JoinSet::new();
             while let Ok((socket, _)) = listener.accept().await {
@@ -80,13 +77,6 @@ impl Drop for AccountServer {
     fn drop(&mut self) {
         self.task.abort();
     }
-}
-
-pub(super) fn acceptor(identity: &Identity) -> TlsAcceptor {
-    let key = PrivateKeyDer::from_pem_slice(identity.key_pem().as_bytes()).unwrap();
-    let chain = vec![CertificateDer::from(identity.der().to_vec())];
-    Arc::new(rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key).unwrap())
-        .into()
 }
 
 async fn respond(

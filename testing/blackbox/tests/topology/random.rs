@@ -85,8 +85,8 @@ impl Run {
         let network = Network::start_unlinked(sites).await;
         let mut nodes = Vec::new();
         for (site, size) in sizes {
-            for index in 0..size {
-                let client = login(&network[site.as_str()][index], "a").await;
+            for (index, server) in network[site.as_str()][..size].iter().enumerate() {
+                let client = login(server, "a").await;
                 nodes.push(Node { site: site.clone(), index, client, subscriptions: BTreeMap::new() });
             }
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lossyfs::Mounted;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use testkit::jetstream::JetStream;
 use testkit::load::{self, Load, connect};
 use testkit::{Builder, Server, Signal, Target, eventually};

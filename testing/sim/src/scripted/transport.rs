@@ -108,7 +108,7 @@ fn failover_takes_a_few_round_trips_however_long_they_are() {
         }
         bed.kill(0);
         let killed_at = bed.now();
-        let mut leaderless = names.clone();
+        let mut leaderless = names;
         let have_leaders = |bed: &mut Testbed| {
             leaderless.retain(|name| bed.leader(name).is_none());
             leaderless.is_empty()

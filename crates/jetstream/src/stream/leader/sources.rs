@@ -270,7 +270,7 @@ impl Sources {
         if self.updates > 0 && fetched.kind == Kind::Source {
             return false;
         }
-        let mirrored_at = Some(fetched.timestamp).filter(|_| fetched.kind == Kind::Mirror);
+        let mirrored_at = (fetched.kind == Kind::Mirror).then_some(fetched.timestamp);
         if mirrored_at.is_some() && fetched.sequence <= proposer.pending.last_sequence() {
             return true;
         }

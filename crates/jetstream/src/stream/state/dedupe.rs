@@ -169,7 +169,8 @@ impl Dedupe {
             return false;
         }
         // After the loss of a checkpoint record, runs can overlap.
-        let (newest, all) = (self.newest(), run.chunks_exact(SEEN_BYTES).map(Seen::decode));
+        let (newest, all) =
+            (self.newest(), run.as_chunks::<SEEN_BYTES>().0.iter().map(|seen| Seen::decode(seen)));
         let known = all.take_while(|seen| seen.sequence <= newest).count();
         self.records.push_run(run.slice(known * SEEN_BYTES..));
         self.runs.push_back(self.newest());

@@ -14,7 +14,7 @@ const BATCH_MIN: usize = 32;
 /// Removed messages in ascending order, of which the consumers do not know yet.
 pub(super) struct RemovalBatch {
     /// A publish to a full stream displaces one or two, which must need no allocation.
-    removed: SmallVec<[Removed; 2]>,
+    removed: SmallVec<Removed, 2>,
     len_max: usize,
     reason: RemoveReason,
 }

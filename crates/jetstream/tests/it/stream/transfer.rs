@@ -213,7 +213,7 @@ fn install_in_turns(leader: &mut Bench, follower: &mut Bench) -> Vec<u64> {
             steps.push(follower.stream.store().meter().spent() - before);
         }
     }
-    assert_eq!(follower.stream.items(), leader.stream.items());
+    assert_eq!(follower.stream.view().items(), leader.stream.view().items());
     follower.log.clone_from(&leader.log);
     steps
 }
@@ -251,7 +251,7 @@ fn a_snapshot_shares_the_ids_that_the_receiver_has_saved_and_leaves_the_old_ones
         install_in_turns(&mut leader, &mut follower);
         assert!(follower.settle().iter().any(|effect| matches!(effect, Effect::Free(_))));
         follower.checkpoint();
-        follower.stream.items().remove("ids/000000000000012c").unwrap()
+        follower.stream.view().items().remove("ids/000000000000012c").unwrap()
     });
     assert_eq!(first.as_ptr(), second.as_ptr());
     follower.restart();

@@ -10,7 +10,7 @@ use multiraft::{
     Entry, GroupId, Limits, Membership, Node, NodeConfig, NodeId, Output, PeerId, Role, SnapshotMeta, Start,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::cluster::disk::{Disk, Record};
 

@@ -1,7 +1,7 @@
 //! Seeded runs that combine every fault with every operation.
 
 use multiraft::NodeId;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
 use crate::cluster::net::{Counts, Faults, Net};

@@ -237,7 +237,7 @@ impl Peers {
         others: impl Iterator<Item = Class<'a>>,
         is_added: bool,
     ) {
-        let mut witnesses = SmallVec::<[Class<'a>; 8]>::new();
+        let mut witnesses = SmallVec::<Class<'a>, 8>::new();
         let mut routes_know = [false; 2];
         for other in others {
             if matches!(other, Class::Own) && !matches!(class, Class::Leaf(_)) {

@@ -71,7 +71,7 @@ fn sequences_far_apart_cost_no_more_than_a_page_each() {
     assert!(allocated < 1000 * 600, "{allocated} bytes");
     let last = store.state().last_sequence;
     assert_eq!(store.state().deleted, last - (1 << 40) + 1 - 1000);
-    assert_eq!(store.deleted(5 << 40, 1), [(5 << 40) + 1..=(6 << 40) - 1]);
+    assert_eq!(store.deleted(5 << 40, 1), [std::ops::RangeInclusive::new((5 << 40) + 1, (6 << 40) - 1)]);
 }
 
 #[test]

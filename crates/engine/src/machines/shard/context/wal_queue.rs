@@ -81,7 +81,10 @@ impl WalQueue {
             return None;
         }
         (self.due, self.lazy, self.is_awaited) = (None, 0, false);
-        let batch = Some(self.batch.take()).filter(|_| self.failure.is_none())?;
+        let batch = self.batch.take();
+        if self.failure.is_some() {
+            return None;
+        }
         self.unconfirmed_records += batch.receipt.records;
         self.unsynced_bytes += batch.receipt.bytes;
         Some(batch)

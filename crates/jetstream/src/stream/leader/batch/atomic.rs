@@ -208,7 +208,7 @@ impl AtomicBatches {
         commit: Commit,
     ) -> bool {
         let reply = last.reply.clone();
-        let last = Some(last).filter(|_| commit == Commit::Including);
+        let last = (commit == Commit::Including).then_some(last);
         let buffered = self.open.get(id).map_or(&[][..], |batch| &batch.messages);
         let verdict = match validate_all(&proposer.view(ctx), buffered.iter().chain(&last)) {
             Ok(accepted) => Ok(accepted),

@@ -31,7 +31,8 @@ pub(crate) fn create(shared: &mut Shared) {
 /// is unencrypted. Returns whether the checkpoint's copy needs rewriting.
 pub(crate) fn open(shared: &mut Shared, spare: Option<&[u8]>) -> Result<bool, Error> {
     let stored = read(shared, KEY)?;
-    let spares = spare.into_iter().flat_map(|spare| spare.chunks_exact(ENVELOPE_BYTES));
+    let spares =
+        spare.into_iter().flat_map(|spare| spare.as_chunks::<ENVELOPE_BYTES>().0).map(|copy| &copy[..]);
     let copies: Vec<&[u8]> = stored.chunks(ENVELOPE_BYTES).chain(spares).collect();
     let Some(keyring) = shared.options.keyring.clone() else {
         let plain = copies.is_empty();

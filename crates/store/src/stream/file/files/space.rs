@@ -93,7 +93,7 @@ impl Space {
 
     pub(crate) fn lease(self: &Arc<Self>, output: Output, bytes: u64) -> Option<Lease> {
         let add = |leased: u64| leased.checked_add(bytes).filter(|sum| *sum <= self.room(output));
-        self.leased.fetch_update(Relaxed, Relaxed, add).ok().map(|_| Lease { space: Arc::clone(self), bytes })
+        self.leased.try_update(Relaxed, Relaxed, add).ok().map(|_| Lease { space: Arc::clone(self), bytes })
     }
 }
 

@@ -297,7 +297,7 @@ mod tests {
             dropped: vec![Garbage { number: 1, wipe: true }, Garbage { number: 200, wipe: false }],
             blocks: vec![meta(2, None), meta(3, Some(u64::MAX))],
             dead: vec![(2, vec![10..=10, 12..=40]), (3, vec![])],
-            erase: vec![(3, vec![299..=300])],
+            erase: vec![(3, vec![290..=290, 299..=300])],
             items: vec![
                 ("a".into(), Some(Bytes::from_static(b"x"))),
                 ("b".into(), None),

@@ -170,13 +170,13 @@ impl Runs {
                 levels.entry(run.blocks.len().ilog(FAN_IN)).or_default().push(Arc::clone(run));
             }
         }
-        let is_small = |runs: &&[Arc<Run>]| {
+        let is_small = |runs: &&[Arc<Run>; FAN_IN]| {
             runs.iter().map(|run| list.members(run.id)).sum::<usize>()
                 <= RUN_BLOCKS_MAX.min(list.len() / STREAM_PARTS)
         };
         for level in levels.values_mut() {
             level.sort_unstable_by_key(|run| (run.blocks[0].base, run.id));
-            needs.merges.extend(level.chunks_exact(FAN_IN).filter(is_small).map(Vec::from));
+            needs.merges.extend(level.as_chunks().0.iter().filter(is_small).map(Vec::from));
         }
         if can_estimate && (self.covers_all || list.len() >= BLOCKS_MIN) {
             // A backlog of blocks must leave work for the merges, or their sources would pile up.

@@ -58,12 +58,12 @@ impl Clients {
         &mut self,
         local: &mut Local,
         cx: &mut Context,
-        request: Box<Request>,
+        request: Request,
         respond: Respond,
     ) {
         if local.is_serving() {
             let token = self.requests.register(respond);
-            return local.step(cx, Input::Request(token, *request));
+            return local.step(cx, Input::Request(token, request));
         }
         let error = if local.account.is_enabled() {
             ErrorCode::CLUSTER_NOT_LEADER

@@ -203,7 +203,7 @@ impl Replica {
             // Commands in flight will never be applied, so the request must not wait for them.
             return self.glance(cx, *request, respond);
         }
-        self.clients.request(&mut self.local, cx, request, respond);
+        self.clients.request(&mut self.local, cx, *request, respond);
     }
 
     /// Answers from the local state, whatever the role. Only a leader's counts of backlogs can delay that.
