@@ -39,7 +39,8 @@ fn publish_round(bed: &mut Testbed) {
 fn filled(has_runs: bool) -> Testbed {
     let mut bed = Testbed::with(3, 1, |config, settings| {
         (config.block_bytes, config.checkpoint_bytes) = (32 << 10, 128 << 10);
-        settings.working_memory = 2048 * KIB as u64;
+        // The turn is as much smaller than the default as the blocks are.
+        (settings.working_memory, settings.limits.turn_work) = (2048 * KIB as u64, 128);
     });
     for server in bed.cluster.servers.iter().filter(|_| !has_runs) {
         server.disk.inject(Rule::new(Operation::Create, Effect::Fail(EIO)).at(".run"));

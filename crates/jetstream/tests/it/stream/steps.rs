@@ -165,7 +165,8 @@ fn entries_beyond_a_full_queue_take_steps_in_proportion_to_their_size() {
 #[test]
 fn publishes_to_a_full_stream_need_no_pause() {
     let (mut bench, _) = filled(r#""max_msgs":300"#);
-    // More than a command may remove in a step, but the consumer's work on them fits into one.
+    // The removals and the consumer's work on them fit into one turn.
+    bench.world.limits.server.turn_work = 10 * STEP * Meter::ITEM;
     (0..5 * STEP).for_each(|_| bench.publish("s.0", Bytes::new(), Bytes::new(), None));
     bench.held.push(bench.effects.proposal.split().freeze());
     bench.commit();
@@ -302,6 +303,7 @@ fn a_removal_takes_smaller_steps_the_more_consumers_hold_its_messages() {
                 );
                 create(&mut bench, &config);
             }
+            bench.world.limits.server.turn_work = 200 * Meter::ITEM;
             action(&mut bench);
             bench.settle();
             assert!(bench.stream.state().messages <= 1);
@@ -318,6 +320,7 @@ fn a_page_of_many_subjects_takes_several_turns_and_one_of_few_takes_none() {
         bench.publish(&format!("s.{}.{number}", number % 100), Bytes::new(), Bytes::new(), None)
     });
     bench.settle();
+    bench.world.limits.server.turn_work = 128;
     for (filter, offset, total, is_immediate) in
         [("s.>", 0, 5000, false), ("s.*.*", 4000, 5000, false), ("s.7.*", 0, 50, true)]
     {
