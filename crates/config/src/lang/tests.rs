@@ -245,6 +245,11 @@ fn depth_is_bounded() {
 fn repeated_variables_are_bounded() {
     let doubled: String = (1..40).map(|level| format!("x{level}: [$x{0}, $x{0}]\n", level - 1)).collect();
     assert!(error(&format!("x0: 1\n{doubled}")).contains("more than 1000000 values"));
+    let few_doublings: String = doubled.lines().take(11).flat_map(|line| [line, "\n"]).collect();
+    assert!(
+        error(&format!("x0: \"{}\"\n{few_doublings}", "a".repeat(100_000)))
+            .contains("more than 1000000 values")
+    );
 }
 
 #[test]

@@ -7,6 +7,9 @@ use std::collections::btree_map;
 
 use crate::diagnostic::Position;
 
+/// A value takes about as much memory as this much text.
+const TEXT_BYTES_PER_VALUE: usize = 64;
+
 /// A value and its place.
 #[derive(Debug, Clone)]
 pub struct Value {
@@ -211,14 +214,18 @@ impl Value {
         self.as_map()?.get(key)
     }
 
-    /// Values in this tree, itself counted, and how deep it goes.
+    /// Values in this tree, itself counted, and how deep it goes. Long texts and keys count as several values.
     pub(crate) fn size(&self) -> (usize, usize) {
         let inner = |sizes: &mut dyn Iterator<Item = (usize, usize)>| {
             sizes.fold((1, 1), |(count, depth), (more, below)| (count + more, depth.max(below + 1)))
         };
         match &self.kind {
-            Kind::Map(map) => inner(&mut map.iter().map(|(_, entry)| entry.value.size())),
+            Kind::Map(map) => inner(&mut map.iter().map(|(key, entry)| {
+                let (count, depth) = entry.value.size();
+                (count + key.len() / TEXT_BYTES_PER_VALUE, depth)
+            })),
             Kind::Array(values) => inner(&mut values.iter().map(Self::size)),
+            Kind::String(text) => (1 + text.len() / TEXT_BYTES_PER_VALUE, 1),
             _ => (1, 1),
         }
     }
