@@ -3,7 +3,7 @@
 //! `max_pending_total` does not count read buffers, routes, the first 16 KiB of a batch, or idle pooled
 //! chunks, which are freed within 20 seconds.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use budget::{Counter, Semaphore};
@@ -18,8 +18,8 @@ pub const OUTBOUND_PART: u64 = 4;
 const INBOUND_PART: u64 = 8;
 /// A limit never shrinks below its full size divided by this.
 const SMALLEST_PART: u64 = 8;
-/// Subscriptions that a client may have however little memory is free.
-const SUBSCRIPTIONS_FREE: u32 = 1000;
+/// The subscriptions that a client may have when the last eighth of the memory begins, and once half of that is used.
+const SUBSCRIPTIONS_SCARCE: [u64; 2] = [1000, 8];
 
 /// The memory of all clients' buffers.
 #[derive(Debug)]
@@ -32,8 +32,8 @@ pub struct Buffers {
     pub mqtt: Counter,
     /// The message bytes that may be in transit to this server on one route connection. JetStream sets it.
     pub route_window: OnceLock<usize>,
-    /// The process takes more than seven eighths of the memory limit, even without the buffers.
-    is_exhausted: AtomicBool,
+    /// The subscriptions that the memory allows each client, or zero for no limit.
+    subscriptions_max: AtomicU32,
 }
 
 impl Buffers {
@@ -43,7 +43,7 @@ impl Buffers {
             inbound: memory_limit::detect().map(|_| Semaphore::new(0)),
             mqtt: Counter::default(),
             route_window: OnceLock::new(),
-            is_exhausted: false.into(),
+            subscriptions_max: 0.into(),
         };
         buffers.resize(options, 0);
         buffers
@@ -56,14 +56,14 @@ impl Buffers {
 
     /// The subscriptions that a client may have, if the memory limits them now.
     pub fn subscriptions_max(&self) -> Option<u32> {
-        self.is_exhausted.load(Relaxed).then_some(SUBSCRIPTIONS_FREE)
+        Some(self.subscriptions_max.load(Relaxed)).filter(|max| *max > 0)
     }
 
     /// Sets the limits for a process of this size.
     pub fn resize(&self, options: &Options, process_bytes: u64) {
         let rest = process_bytes.saturating_sub((self.outbound.used() + self.inbound_bytes()) as u64);
         let memory = memory_limit::detect();
-        self.is_exhausted.store(memory.is_some_and(|memory| rest > memory / 8 * 7), Relaxed);
+        self.subscriptions_max.store(memory.map_or(0, |memory| subscriptions_max(memory, rest)), Relaxed);
         let fit = |limit: u64| {
             let floor = limit.min(4 * u64::from(options.limits.max_payload));
             let bytes = memory.map_or(limit, |memory| shrink(limit, memory, rest).max(floor));
@@ -86,6 +86,13 @@ fn shrink(limit: u64, memory: u64, rest: u64) -> u64 {
     (shrunk as u64).max(limit / SMALLEST_PART)
 }
 
+/// The subscriptions that a client may have if `used` bytes of the memory are taken, or zero for no limit.
+fn subscriptions_max(memory: u64, used: u64) -> u32 {
+    let ([most, least], part) = (SUBSCRIPTIONS_SCARCE, (memory / 16).max(1));
+    let left = (memory - part).saturating_sub(used);
+    if left >= part { 0 } else { (most * left / part).max(least) as u32 }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -94,5 +101,7 @@ mod tests {
     fn limits_shrink_as_the_process_grows() {
         let limits = [0, 96, 144, 180, 256, 999].map(|rest| shrink(64, 256, rest));
         assert_eq!(limits, [64, 64, 32, 8, 8, 8]);
+        let subscriptions = [0, 224, 225, 232, 240, 999].map(|used| subscriptions_max(256, used));
+        assert_eq!(subscriptions, [0, 0, 937, 500, 8, 8]);
     }
 }
