@@ -2,6 +2,8 @@
 //!
 //! A description has a random id, the client's address and its name, separated by spaces. On a route it precedes the
 //! message in a `WORKER` line. It becomes a header only for the engine, so no subscriber sees it, and no client can set it.
+//!
+//! When a connection closes, each consumer that it has pulled from gets an empty request without a reply subject.
 
 use api::jetstream::jobs::WORKER_BLOCK_START;
 
@@ -10,6 +12,28 @@ use super::{Client, Delivery, Message, Origin};
 const ID_BYTES: usize = 16;
 /// A longer name is cut.
 const NAME_BYTES_MAX: usize = 128;
+
+/// Further consumers do not learn that a connection has closed.
+const PULLED_MAX: usize = 64;
+
+/// The subjects of a connection's pull requests.
+#[derive(Debug, Default)]
+pub struct PulledSubjects(Vec<Box<[u8]>>);
+
+impl PulledSubjects {
+    /// Notes the subject of a request, if that is a pull.
+    #[inline]
+    pub fn note(&mut self, subject: &[u8]) {
+        if is_pull(subject) && self.0.len() < PULLED_MAX && !self.0.iter().any(|own| **own == *subject) {
+            self.0.push(subject.into());
+        }
+    }
+
+    /// The messages that tell the consumers that the connection has closed.
+    pub fn farewells(&self) -> impl Iterator<Item = Message<'_>> {
+        self.0.iter().map(|subject| Message { subject, reply: None, header_len: 0, payload: b"" })
+    }
+}
 
 /// Whether this is the subject of a pull request, without or with a domain.
 #[inline]

@@ -22,6 +22,7 @@ use super::login;
 use super::reload;
 use crate::auth::{Expiry, Refusal};
 use crate::base::{Volume, clock};
+use crate::bus::worker::PulledSubjects;
 use crate::bus::{Binding, Client, Congestion, Message, Presented, Publisher, Sink, Subscription};
 use crate::client::ClientService;
 use crate::transport::Flow;
@@ -70,6 +71,7 @@ pub(super) struct Session {
     has_stalled_stream: bool,
     /// The current message, if it has passed all checks and waits for a stream's next leader.
     held: Option<Box<held::Held>>,
+    pulled: PulledSubjects,
 }
 
 impl Session {
@@ -113,6 +115,7 @@ impl Session {
             greeted: false,
             has_stalled_stream: false,
             held: None,
+            pulled: PulledSubjects::default(),
         }
     }
 
@@ -377,6 +380,9 @@ impl Session {
         let Some(binding) = self.binding.as_ref() else { return };
         let Publish { subject, reply, header_len, payload } = *publish;
         let message = Message { subject, reply, header_len, payload };
+        if reply.is_some() {
+            self.pulled.note(subject);
+        }
         match (self.publisher.publish(&binding.account, &self.client, message), reply) {
             (Ok(0), Some(reply)) if self.settings.no_responders => self.no_responders(subject, reply),
             (Ok(_), _) => {}
@@ -557,6 +563,11 @@ impl Session {
         self.client.out.finish(b"", reason);
         let lost = crate::bus::client_snapshot::lost(&self.client);
         if let Some(binding) = self.client.binding() {
+            for message in self.pulled.farewells() {
+                // During a leader change, the next leader counts its jobs as unattended anyway.
+                _ = self.publisher.publish(&binding.account, &self.client, message);
+            }
+
             self.client.subscriptions.lock().clear(&binding.account, true);
             if self.binding.is_some() {
                 binding.account.disconnect();

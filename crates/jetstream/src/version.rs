@@ -31,6 +31,8 @@ pub enum Feature {
     FinalLogs,
     /// Records of whether a server was offline at its removal.
     OfflineRemovals,
+    /// Consumers that remember the jobs behind their position, and their checkpoints.
+    PassedJobs,
 }
 
 impl Feature {
@@ -42,7 +44,8 @@ impl Feature {
             | Self::BackupClaims
             | Self::LostSubjects
             | Self::FinalLogs
-            | Self::OfflineRemovals => ClusterVersion(7),
+            | Self::OfflineRemovals
+            | Self::PassedJobs => ClusterVersion(7),
         }
     }
 }

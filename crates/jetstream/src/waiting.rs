@@ -1,10 +1,11 @@
-//! Accounts for working memory: waiting pull requests, unacknowledged deliveries, initial values, open batches and
-//! imports.
+//! Accounts for working memory: waiting pull requests, unacknowledged deliveries, parked jobs, initial values, open batches
+//! and imports.
 //!
-//! Each leading consumer reports its share at the end of a turn. When its account gets no more memory,
-//! a consumer is held to [`PULLS_FREE`] and [`ACKS_FREE`]. One with more than [`ACKS_MODEST`] stops earlier. A
-//! client that hoards thus stops itself, while others continue, also in its own account.
+//! Each leading consumer reports its share at the end of a turn. The more it holds, and the less a first delivery depends
+//! on that, the more memory it leaves to others. A client that hoards thus stops itself, while others continue, also in its
+//! own account. Without any memory, a consumer keeps a small minimum, for which its creation has left room.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use api::ApiError;
@@ -14,13 +15,13 @@ use crate::limits::{Limits, insufficient};
 
 /// Waiting pull requests that a consumer may always have.
 pub(crate) const PULLS_FREE: usize = 16;
-/// Unacknowledged deliveries that a consumer may always have, and likewise parked messages.
-pub(crate) const ACKS_FREE: usize = 128;
-/// A consumer with more unacknowledged deliveries or parked messages leaves a part of the working memory to the others.
-/// That is twice the default of `max_ack_pending`.
+/// Unacknowledged deliveries that a consumer may always have.
+pub(crate) const ACKS_FREE: usize = 16;
+/// Parked jobs that it may always have.
+const PARKED_FREE: usize = 4;
+/// A consumer with more unacknowledged deliveries, or as much memory for other things, is large. That is twice the default
+/// of `max_ack_pending`.
 pub(crate) const ACKS_MODEST: usize = 2_000;
-/// It leaves one part in this many.
-const MODEST_PART: u64 = 8;
 /// Bytes that an atomic batch may always have.
 pub(crate) const BATCH_BYTES_FREE: u64 = 64 << 10;
 /// Delay before a consumer that lacked memory tries again.
@@ -30,29 +31,44 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 const ACK_BYTES: u64 = 96;
 /// Memory per waiting pull request, without its reply subject.
 const PULL_BYTES: u64 = 256;
-/// Memory per message in the index of ordering keys, if each has a key of its own.
-pub(crate) const KEYED_BYTES: usize = 96;
-/// Memory per parked message whose key has others too.
-pub(crate) const PARKED_BYTES: usize = 10;
+/// Memory per job in a scheduler's trees.
+pub(crate) const KEYED_BYTES: usize = 64;
+/// A set of sequences is in the committed state, the leader's copy and the last checkpoint.
+pub(crate) const SET_COPIES: usize = 3;
 
-/// Whether a consumer with this many unacknowledged deliveries or parked messages may add one.
-pub(crate) fn may_hold_more(limits: &Limits, messages: usize) -> bool {
-    messages < ACKS_FREE || limits.has_memory(Purpose::Clients, left_free(limits, messages))
+/// Whether a consumer with this many unacknowledged deliveries may add one. A fairness key without retries goes on for longer.
+#[inline]
+pub(crate) fn may_deliver(limits: &Limits, acks: usize, is_healthy_key: bool) -> bool {
+    let sixteenths = if acks < ACKS_MODEST { 0 } else { 2 - u64::from(is_healthy_key) };
+    acks < ACKS_FREE || leaves(limits, 1, sixteenths) || note_held(limits)
 }
 
-/// The bytes that a consumer with this many messages leaves to the others.
-fn left_free(limits: &Limits, messages: usize) -> u64 {
-    if messages < ACKS_MODEST {
-        1
-    } else {
-        limits.server.waiting_bytes_max.min(limits.server.memory_budget) / MODEST_PART
-    }
+/// Whether a consumer that needs these bytes for so many parked jobs may add one.
+#[inline]
+pub(crate) fn may_park(limits: &Limits, jobs: usize, bytes: usize) -> bool {
+    jobs < PARKED_FREE || leaves(limits, 1, if is_modest(bytes as u64) { 1 } else { 4 }) || note_held(limits)
+}
+
+fn is_modest(bytes: u64) -> bool {
+    bytes < ACKS_MODEST as u64 * ACK_BYTES
+}
+
+/// Counts a refusal, and returns false.
+fn note_held(limits: &Limits) -> bool {
+    limits.server_usage.waiting.held.fetch_add(1, Relaxed);
+    false
+}
+
+/// Whether `bytes` more leave so many sixteenths of the working memory to others.
+#[inline]
+fn leaves(limits: &Limits, bytes: u64, sixteenths: u64) -> bool {
+    let all = limits.server.waiting_bytes_max.min(limits.server.memory_budget);
+    limits.has_memory(Purpose::Clients, bytes + all / 16 * sixteenths)
 }
 
 /// Refuses a `last_per_subject` consumer whose initial values do not fit. They count like pending acks of their size.
 pub(crate) fn check_initial_values(limits: &Limits, bytes: u64) -> Result<(), ApiError> {
-    let acks = usize::try_from(bytes / ACK_BYTES).unwrap_or(usize::MAX);
-    if acks <= ACKS_FREE || limits.has_memory(Purpose::Clients, bytes + left_free(limits, acks)) {
+    if bytes <= ACKS_FREE as u64 * ACK_BYTES || leaves(limits, bytes, if is_modest(bytes) { 0 } else { 2 }) {
         return Ok(());
     }
     Err(insufficient(&format!(
@@ -69,14 +85,12 @@ pub(crate) fn check_initial_values(limits: &Limits, bytes: u64) -> Result<(), Ap
 pub(crate) struct Standby(Option<Box<Permit>>);
 
 impl Standby {
-    /// Sets it from the pending acks and the bytes of keys, replayed jobs and initial
-    /// values. Small consumers are not charged.
+    /// Sets it from the pending acks and the other bytes. The memory that a consumer may always have is not charged.
     #[inline]
-    pub(crate) fn set(&mut self, limits: &Limits, acks: usize, keys: usize, replayed: usize, initial: u64) {
-        if acks.max(keys / KEYED_BYTES) > ACKS_FREE || replayed > 0 || initial > ACKS_FREE as u64 * ACK_BYTES
-        {
-            let permit = self.0.get_or_insert_with(|| Box::new(limits.permit(Purpose::Clients)));
-            permit.set(acks as u64 * ACK_BYTES + (keys + replayed) as u64 + initial);
+    pub(crate) fn set(&mut self, limits: &Limits, acks: usize, bytes: u64) {
+        let bytes = bytes + acks as u64 * ACK_BYTES;
+        if bytes > ACKS_FREE as u64 * ACK_BYTES {
+            self.0.get_or_insert_with(|| Box::new(limits.permit(Purpose::Clients))).set(bytes);
         } else {
             self.0 = None;
         }
@@ -149,12 +163,16 @@ mod tests {
         let mut hoarder = Charge::new(&limits);
         let held = (0..).find(|acks| {
             hoarder.set(0, 0, *acks);
-            !may_hold_more(&limits, *acks)
+            !may_deliver(&limits, *acks, false)
         });
         assert!(held.is_some_and(|held| (60_000..=70_001).contains(&held)), "{held:?}");
-        assert!(may_hold_more(&limits, ACKS_MODEST - 1) && !limits.waiting_exceeded());
+        assert!(
+            may_deliver(&limits, ACKS_MODEST - 1, false)
+                && may_deliver(&limits, 70_000, true)
+                && !limits.waiting_exceeded()
+        );
         hoarder.set(0, 0, 80_000);
-        assert!(may_hold_more(&limits, ACKS_FREE - 1) && !may_hold_more(&limits, ACKS_FREE));
+        assert!(may_deliver(&limits, ACKS_FREE - 1, false) && !may_deliver(&limits, ACKS_FREE, true));
     }
 
     #[test]

@@ -14,14 +14,19 @@ pub const WORKER_BLOCK_START: &[u8] = b"NATS/1.0\r\nMyelin-Worker: ";
 pub struct Jobs {
     /// They were never delivered.
     pub waiting: JobState,
-    /// A client has them.
+    /// A connected client has them.
     pub running: JobState,
     /// They have got a NAK or timed out, and wait for their next delivery.
     pub retrying: JobState,
     /// They wait until their dead letter is stored.
     pub given_up: u64,
-    /// They are running or retrying, but the leader cannot tell which.
+    /// Their worker has disconnected, or an earlier leader has delivered them.
     pub unknown: u64,
+    /// The waiting and retrying ones that a free worker could get, unless `max_ack_pending` is reached. A retry's age counts from when it was due.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub available: Option<JobState>,
+    /// The retries among those.
+    pub due: u64,
     /// The longest time since the delivery of a running job.
     pub longest_run: Nanos,
     /// Attempts that have ended with a NAK under the current leader.
@@ -30,7 +35,7 @@ pub struct Jobs {
     pub timed_out: u64,
     /// The attempts that have ended in the last minutes.
     pub recent_attempts: u64,
-    /// Those of them that have got a NAK or timed out.
+    /// Those of them that have got a NAK, timed out, or were terminated with a dead letter.
     pub recent_failures: u64,
     /// The known connections with a running job or a waiting pull request, the busiest first. Only `CONSUMER.INFO` has them.
     #[serde(skip_serializing_if = "is_zero")]
@@ -72,12 +77,14 @@ pub struct Worker {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeyJobs {
-    /// The key's tokens, cut to 64 bytes. Empty for replayed jobs.
+    /// The key's tokens, cut to 64 bytes.
     pub key: String,
-    /// Jobs that wait for a worker.
+    /// Jobs that were never delivered.
     pub waiting: u64,
-    /// Running jobs, and those in an unknown state.
+    /// Running jobs.
     pub running: u64,
+    /// Jobs in an unknown state.
+    pub unknown: u64,
     /// Jobs that wait for a retry or a dead letter.
     pub retrying: u64,
 }

@@ -247,7 +247,10 @@ impl ApiHandler {
             ROOTS.iter().find(|root| rest.starts_with(root))?;
         }
         let path = subject.strip_prefix(API.as_bytes()).or(in_domain)?;
-        message.reply?;
+        if message.reply.is_none() {
+            // It may say that a worker has left.
+            return self.pull(path.strip_prefix(NEXT).filter(|_| !self.account.is_system)?, message);
+        }
         if self.account.is_system {
             // A standalone server answers only its own clients in the system account, or those that name its domain.
             if client.is_none() && in_domain.is_none() && !self.shared.config.clustered {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use api::ApiError;
 use api::jetstream::advisory::Action;
 use api::jetstream::consumer::{ConsumerConfig, ConsumerInfo};
-use api::jetstream::stream::Retention;
+
 use store::Timestamp;
 use store::stream::{Error as StoreError, Filter, Removed, StreamStore};
 
@@ -48,13 +48,13 @@ pub use subjects::{AckSubject, AckTokens, FlowControlSubject};
 
 use state::committed::Committed;
 use state::definition::Definition;
-use state::progress::{Holder, State};
+use state::progress::State;
 use state::replays::Replays;
 use state::report::Report;
 
 use crate::limits::Limits;
-use crate::problems::{ConsumerFacts, Waits};
-use crate::waiting::Standby;
+
+use crate::waiting::{KEYED_BYTES, SET_COPIES, Standby};
 
 /// The work of handling one removed message, in the unit of the store's meter.
 const REMOVAL_WORK: usize = 2;
@@ -190,23 +190,6 @@ impl Consumer {
         info
     }
 
-    /// What the rules for its problems need beyond its info.
-    pub(crate) fn facts(&self, ctx: &Context<'_>, waits: Waits) -> ConsumerFacts {
-        let State { pending, exhausted, .. } = self.view().0;
-        ConsumerFacts {
-            waits,
-            last_sequence: ctx.store.state().last_sequence,
-            oldest_delivery: pending
-                .values()
-                .next()
-                .map(|own| (own.count, ctx.now().saturating_since(own.at)))
-                .unwrap_or_default(),
-            is_retrying: pending.values().next().is_some_and(|own| own.holder == Holder::RETRY),
-            holds_exhausted: exhausted.unacked() > 0,
-            is_queue: ctx.facts.config.retention != Retention::Limits,
-        }
-    }
-
     /// Announces that the consumer was created or deleted.
     pub(crate) fn advise_action(&self, ctx: &mut Context<'_>, action: Action) {
         leader::advisory::action(ctx, self.committed.definition(), action);
@@ -224,26 +207,22 @@ impl Consumer {
         }
     }
 
-    /// Charges a follower for the memory that it needs to become the leader, and every replica for the initial values.
+    /// Charges a follower for the memory that it needs to become the leader, and every replica for the initial values and
+    /// the replayed jobs. A new leader reads the keys of parked jobs only as far as its memory allows.
     pub(crate) fn charge_standby(&mut self, limits: &Limits) {
-        let state = self.committed.state();
-        let (pending, parked) =
-            if self.leader.is_some() { (0, 0) } else { (state.pending.len(), state.parked.len()) };
-        let keys = self.committed.definition().settings.key_bytes(pending, parked);
-        self.standby.set(
-            limits,
-            pending,
-            keys,
-            state.replays().map_or(0, Replays::bytes),
-            self.initial_bytes(),
-        );
+        let (state, is_keyed) = (self.committed.state(), self.committed.definition().settings.parks());
+        let (pending, sets) =
+            if self.leader.is_some() { (0, 0) } else { (state.pending.len(), state.set_bytes()) };
+        let keys = if is_keyed { pending * KEYED_BYTES } else { 0 };
+        let bytes = keys + SET_COPIES * sets + state.replays().map_or(0, Replays::bytes);
+        self.standby.set(limits, pending, bytes as u64 + self.initial_bytes(limits));
     }
 
     /// The charge for its initial values.
     #[inline]
-    pub(crate) fn initial_bytes(&self) -> u64 {
+    pub(crate) fn initial_bytes(&self, limits: &Limits) -> u64 {
         match (&self.committed.state().initial, &self.view().0.initial) {
-            (Some(initial), _) => InitialList::Committed.bytes(initial.sequences.size()),
+            (Some(initial), _) => InitialList::Committed.bytes(InitialList::size(limits, &initial.sequences)),
             (None, Some(initial)) => InitialList::Leader.bytes(initial.sequences.size()),
             (None, None) => 0,
         }
@@ -400,9 +379,13 @@ impl Consumer {
 
     /// Begins to apply a configuration in steps. Nothing changes before `finish_update`.
     pub fn begin_update(&self, config: Arc<ConsumerConfig>) -> Update {
-        let committed = Some(self.committed.state())
-            .filter(|state| state.initial.is_some() || !self.config().fairness_key.is_empty());
-        Update::new(self.config(), committed.unwrap_or_else(|| self.view().0), config)
+        let committed = self.committed.state();
+        Update::new(
+            self.config(),
+            committed,
+            if committed.initial.is_some() { committed } else { self.view().0 },
+            config,
+        )
     }
 
     /// Applies a configuration whose steps have been taken.
@@ -412,6 +395,13 @@ impl Consumer {
             leader.handle_update(ctx, self.committed.definition(), &update);
         }
         self.charge_standby(ctx.outside.limits());
+    }
+
+    /// Takes over a job of a work queue that a deleted consumer has left unfinished.
+    pub(crate) fn reclaim(&mut self, job: u64) {
+        if self.committed.reclaim(job) {
+            self.on_leader(|leader| leader.handle_reclaimed(job));
+        }
     }
 
     /// Validates a reset to `sequence`, and returns the start. Zero stands for the message after the ack floor.
@@ -456,6 +446,6 @@ mod tests {
     fn an_idle_leader_is_small() {
         let config = size_of::<ConsumerConfig>();
         let sizes = [size_of::<Consumer>(), size_of::<Leader>(), size_of::<Definition>(), config];
-        assert!(sizes.iter().sum::<usize>() <= 1_744, "{sizes:?}");
+        assert!(sizes.iter().sum::<usize>() <= 1_752, "{sizes:?}");
     }
 }

@@ -14,6 +14,7 @@ use super::state::committed::Committed;
 use super::state::definition::Definition;
 use super::state::progress::{InitialValues, Position, State};
 use crate::snapshot::document::{ConsumerDocument, ConsumerState};
+use crate::version::{ClusterVersion, Feature};
 
 impl Consumer {
     /// Whether the committed state changed since the last call, so that a checkpoint must write it.
@@ -96,8 +97,11 @@ impl Consumer {
         self.committed.rewrite(|_, state| backup::import_unfinished(state, store, pending, exhausted))
     }
 
-    pub(crate) fn restore_parked(&mut self) {
-        self.committed.rewrite(|definition, state| backup::restore_parked(&definition.config, state));
+    pub(crate) fn restore_parked(&mut self, version: ClusterVersion) {
+        self.committed.rewrite(|definition, state| {
+            backup::restore_parked(&definition.config, state);
+            state.passed.take_if(|_| !version.allows(Feature::PassedJobs));
+        });
     }
 
     pub(crate) fn forget_missing(&mut self, store: &dyn StreamStore) -> Result<(), StoreError> {

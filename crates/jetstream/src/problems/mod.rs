@@ -3,12 +3,14 @@
 
 mod capacity;
 mod consumer;
+mod diagnosis;
 mod found;
 mod outcomes;
 mod stream;
 mod trend;
 
-pub(crate) use consumer::{ConsumerFacts, Waits, of_consumer};
+pub(crate) use consumer::of_consumer;
+pub(crate) use diagnosis::{ConsumerFacts, KeyCount, KeyFacts};
 pub(crate) use outcomes::{Outcomes, RecentOutcomes};
 pub use stream::{Losses, add_to_stream, of_account};
 pub(crate) use trend::{Sample, Samples};

@@ -13,6 +13,8 @@ const ATTEMPTS_MIN: u64 = 20;
 pub(crate) struct Outcomes {
     pub(crate) attempts: u64,
     pub(crate) failed: u64,
+    /// Those of the failed ones that have got no answer.
+    pub(crate) timed_out: u64,
 }
 
 /// The last two samples of a leader's totals.
@@ -31,7 +33,11 @@ impl RecentOutcomes {
         {
             (self.old, self.recent, self.recent_at) = (self.recent, total, now);
         }
-        Outcomes { attempts: total.attempts - self.old.attempts, failed: total.failed - self.old.failed }
+        Outcomes {
+            attempts: total.attempts - self.old.attempts,
+            failed: total.failed - self.old.failed,
+            timed_out: total.timed_out - self.old.timed_out,
+        }
     }
 }
 
@@ -43,7 +49,9 @@ mod tests {
     fn failures_are_forgotten_by_later_attempts_and_not_by_time_alone() {
         let mut recent = RecentOutcomes::default();
         let mut at = |minute: i64, attempts| {
-            recent.observe(Timestamp(minute * 60_000_000_000), Outcomes { attempts, failed: 50 }).failed
+            recent
+                .observe(Timestamp(minute * 60_000_000_000), Outcomes { attempts, failed: 50, timed_out: 0 })
+                .failed
         };
         assert_eq!([at(1, 50), at(10, 50), at(11, 60), at(12, 70)], [50, 50, 50, 0]);
     }

@@ -57,6 +57,9 @@ pub struct ConsumerState {
     /// Within `exact`, the parked messages, encoded as in a checkpoint.
     #[serde(with = "api::binary", skip_serializing_if = "Vec::is_empty")]
     pub held_back: Vec<u8>,
+    /// What a new filter needs to know of the passed messages, encoded as in a checkpoint. A Myelin extension.
+    #[serde(rename = "myelin_passed", with = "api::binary", skip_serializing_if = "Vec::is_empty")]
+    pub passed: Vec<u8>,
 }
 
 /// The state of a consumer's dead letters.

@@ -166,8 +166,17 @@ impl Leader {
 
     /// A configuration has been proposed. If it has another filter, new deliveries stop until it is applied: the old
     /// filter would skip messages that, by the order of the log, the new one has to deliver.
-    pub fn announce(&mut self, config: &ConsumerConfig) {
-        self.is_refiltering |= self.working.definition().config.filters() != config.filters();
+    pub fn announce(&mut self, ctx: &Context<'_>, config: &ConsumerConfig) {
+        if self.working.definition().config.filters() != config.filters() {
+            self.is_refiltering = true;
+            if self.working.is_queue_worker(ctx) || !self.working.state().parked.is_empty() {
+                self.working.remember_passed(ctx);
+            }
+        }
+    }
+
+    pub(in crate::consumer) fn handle_reclaimed(&mut self, job: u64) {
+        self.working.reclaim(job);
     }
 
     pub(in crate::consumer) fn handle_update(

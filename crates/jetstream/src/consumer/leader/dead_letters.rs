@@ -35,7 +35,6 @@ use super::advisory;
 use super::working::WorkingCopy;
 use crate::Feature;
 use crate::consumer::context::Context;
-use crate::consumer::state::command::Operation;
 use crate::consumer::state::progress::Cause;
 use crate::consumer::state::replays::original;
 use crate::dead_letter::{ORIGINAL_PREFIX, PREFIX, job_headers};
@@ -168,7 +167,7 @@ impl DeadLetterQueue {
             None => {
                 self.remove(sequence);
                 self.error = None;
-                working.ack_as(sequence, Operation::DeadLettered { sequence }, now);
+                working.ack_dead_letter(sequence, now);
             }
         }
     }

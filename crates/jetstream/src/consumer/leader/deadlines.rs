@@ -5,8 +5,7 @@ use std::collections::BinaryHeap;
 
 use store::Timestamp;
 
-use super::redelivery_queue::RedeliveryQueue;
-use crate::consumer::state::progress::{Pending, State};
+use crate::consumer::state::progress::{Holder, Pending, State};
 use crate::consumer::state::settings::Settings;
 
 /// The heap is rebuilt when it has this many entries for each pending message.
@@ -55,13 +54,7 @@ impl Deadlines {
     }
 
     /// The next message whose ack wait has ended at `now`, and which is not queued for redelivery.
-    pub(super) fn pop(
-        &mut self,
-        now: Timestamp,
-        state: &State,
-        settings: &Settings,
-        queued: &RedeliveryQueue,
-    ) -> Option<Overdue> {
+    pub(super) fn pop(&mut self, now: Timestamp, state: &State, settings: &Settings) -> Option<Overdue> {
         while let Some(Reverse((deadline, sequence))) = self.heap.peek().copied()
             && deadline <= now
         {
@@ -76,7 +69,7 @@ impl Deadlines {
                 self.push(due, sequence);
             } else if pending.count >= settings.deliver_max {
                 return Some(Overdue::GiveUp(sequence));
-            } else if !queued.contains(sequence) {
+            } else if pending.holder != Holder::DUE {
                 return Some(Overdue::Redeliver(sequence));
             }
         }
@@ -93,7 +86,7 @@ mod tests {
     use api::jetstream::consumer::{AckPolicy, ConsumerConfig};
 
     use super::*;
-    use crate::consumer::state::progress::{Await, Holder};
+    use crate::consumer::state::job::{Await, Event};
 
     fn settings() -> Settings {
         let config = ConsumerConfig {
@@ -110,12 +103,18 @@ mod tests {
         let (settings, mut state) = (settings(), State::starting_at(1, None));
         let mut deadlines = Deadlines::default();
         for sequence in 1..=3 {
-            state.deliver(sequence, sequence, Timestamp(0), Await::Ack(Holder::UNKNOWN));
+            state.apply(
+                sequence,
+                &Event::Deliver { position: sequence, at: Timestamp(0), awaits: Await::Ack(Holder::UNKNOWN) },
+            );
             deadlines.push(Timestamp(100), sequence);
         }
-        state.finish(1);
-        state.redeliver(2, 4, Timestamp(50), 2, Holder::UNKNOWN);
-        let mut pop = |now| deadlines.pop(Timestamp(now), &state, &settings, &RedeliveryQueue::default());
+        state.apply(1, &Event::Ack);
+        state.apply(
+            2,
+            &Event::Redeliver { position: 4, at: Timestamp(50), count: 2, holder: Holder::UNKNOWN },
+        );
+        let mut pop = |now| deadlines.pop(Timestamp(now), &state, &settings);
         assert_eq!(pop(99), None);
         assert_eq!(pop(100), Some(Overdue::Redeliver(3)));
         assert_eq!(pop(149), None);

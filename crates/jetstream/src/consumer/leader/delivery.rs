@@ -1,12 +1,11 @@
 //! Selects the next message and its receiver, and delivers it.
 
-use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
 use store::Timestamp;
-use store::stream::{Filter, Message, Meter};
+use store::stream::{Error, Message, Meter};
 
 use super::ack_subjects::AckSubjects;
 use super::cursor::Cursor;
@@ -15,16 +14,17 @@ use super::pace::Pace;
 use super::pull_queue::Choice;
 use super::receiver::{Idle, Receiver, Rest};
 use super::receivers::Receivers;
+use super::scheduler::{Next, Offer, Unread};
 use super::wire::{send_status, with_header};
 use super::working::{Candidate, READ_AGAIN, WorkingCopy};
 use crate::consumer::context::Context;
 use crate::consumer::state::committed::Committed;
-use crate::consumer::state::key::{Key, key_of};
+use crate::consumer::state::key::Key;
 use crate::consumer::state::progress::Holder;
 use crate::consumer::state::replays::is_alias;
 use crate::effect::{Deliver, Effect};
-use crate::reader::{Reader, pending_if_cold};
-use crate::waiting::{PAUSE, may_hold_more};
+use crate::reader::Reader;
+use crate::waiting::{PAUSE, may_deliver, may_park};
 
 /// Pause before a consumer checks a congested receiver again.
 const CONGESTION_PAUSE: Duration = Duration::from_millis(2);
@@ -44,28 +44,10 @@ pub(super) struct Round<'a> {
 
 /// Why no message may be delivered for the first time.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Obstacle {
+enum Obstacle {
     /// No event announces its end.
     Memory,
     Other(Idle),
-}
-
-/// Builds the key index. A guess at an unreadable key could break the order, so the consumer waits for the repair.
-pub(super) fn prepare(ctx: &mut Context<'_>, working: &mut WorkingCopy, pace: &mut Pace) {
-    if let Err(error) = working.prepare(ctx.store) {
-        ctx.effects.push(Effect::Damaged(error.damage()));
-        pace.delay(ctx.now().saturating_add(READ_AGAIN));
-    }
-}
-
-/// Whether a consumer with this many pending or parked messages must add no more. Counts each refusal.
-pub(super) fn lacks_memory(ctx: &Context<'_>, messages: usize) -> bool {
-    let limits = ctx.outside.limits();
-    let is_exceeded = !may_hold_more(limits, messages);
-    if is_exceeded {
-        limits.server_usage.waiting.held.fetch_add(1, Relaxed);
-    }
-    is_exceeded
 }
 
 impl Round<'_> {
@@ -83,11 +65,8 @@ impl Round<'_> {
             return is_counted;
         }
         let turn = self.receivers.begin_turn();
-        prepare(ctx, self.working, self.pace);
-        if self.working.keys().has_unread() && ctx.store.is_step_spent() {
-            return true;
-        }
-        let rest = if self.working.fairness().is_some() { self.read_keys(ctx) } else { Rest::Nothing };
+        self.working.prepare();
+        let rest = if self.working.scheduler().is_some() { self.read_keys(ctx) } else { Rest::Nothing };
         loop {
             match self.step(ctx, turn, rest) {
                 Ok(size) => ctx.store.meter().spend(Meter::cost_of_message(size)),
@@ -134,10 +113,8 @@ impl Round<'_> {
             self.working.unpark(message, self.now);
             return Ok(0);
         }
-        if let (Some(key), Some(index)) = (candidate.key, self.working.keys().index())
-            && index.must_park(message.sequence, key)
-        {
-            return self.park(ctx, message, key);
+        if candidate.delivery == 1 && self.working.scheduler().is_some_and(|own| own.must_hold(message)) {
+            return self.hold(ctx, message);
         }
         let (definition, state, now) = (self.committed.definition(), self.working.state(), self.now);
         let settings = &definition.settings;
@@ -170,7 +147,7 @@ impl Round<'_> {
         Ok(size)
     }
 
-    /// Whether a message was parked under an earlier filter, and does not match the present one.
+    /// Whether a parked message does not match the filter. Edits before cluster version 7 leave such messages.
     #[inline]
     fn is_excluded(&self, message: &Message) -> bool {
         self.working.state().parked.contains(message.sequence)
@@ -183,59 +160,112 @@ impl Round<'_> {
         if self.working.has_deferred_ack() || self.reader.is_waiting() {
             return Err(Idle::Later);
         }
-        if self.working.fairness().is_some() {
-            return self.fair_candidate(ctx, rest);
-        }
-        while let Some(sequence) = self.working.first_redelivery() {
-            if let Some(candidate) = self.working.redelivery(ctx, self.reader, sequence)? {
+        loop {
+            let found = match self.next_job(ctx, rest)? {
+                Some(Next::Retry(job)) => self.working.redelivery(ctx, self.reader, job)?,
+                Some(Next::Parked(job, share)) => self.load_parked(ctx, job, share)?,
+                None => return Ok(Candidate { message: self.next_in_order(ctx)?, delivery: 1 }),
+            };
+            if let Some(candidate) = found {
                 return Ok(candidate);
             }
         }
-        let settings = &self.committed.definition().settings;
-        self.check_new(ctx, settings.pending_max).map_err(|obstacle| self.wait(obstacle))?;
-        let message = self.next_in_order(ctx, &settings.filter)?;
-        Ok(self.first_delivery(message))
     }
 
-    /// Whether a message may be delivered for the first time.
+    /// The job of the state that goes next. `None` stands for the next message of the stream.
     #[inline]
-    pub(super) fn check_new(&mut self, ctx: &Context<'_>, pending_max: usize) -> Result<(), Obstacle> {
-        let pending = self.working.state().pending.len();
-        if pending >= pending_max {
-            Err(Obstacle::Other(Idle::Blocked))
-        } else if lacks_memory(ctx, pending) {
+    fn next_job(&mut self, ctx: &Context<'_>, rest: Rest) -> Result<Option<Next>, Idle> {
+        let settings = &self.committed.definition().settings;
+        if self.working.scheduler().is_some_and(|own| own.unread.is_at_pending()) {
+            return Err(Idle::Later);
+        } else if settings.is_fair() {
+            return self.next_turn(ctx, rest).map(Some);
+        } else if let Some(job) = self.working.first_redelivery() {
+            return Ok(Some(Next::Retry(job)));
+        } else if self.working.state().pending.len() >= settings.pending_max {
+            return Err(Idle::Blocked);
+        }
+        self.check_new(ctx, false).map_err(|obstacle| self.wait(obstacle))?;
+        let Some(scheduler) = self.working.scheduler() else {
+            let (state, parked) = (self.working.state(), &self.working.state().parked);
+            let is_there =
+                |job: &u64| state.replayed(*job).is_some() || !matches!(ctx.store.subject_of(*job), Ok(None));
+            return Ok(if parked.is_empty() { None } else { parked.iter().find(is_there) }
+                .map(|job| Next::Parked(job, Key::NONE)));
+        };
+        match scheduler.next(Offer::FirstBesideRetries) {
+            None if scheduler.unread != Unread::Nothing => {
+                Err(if rest == Rest::More { Idle::Later } else { Idle::Blocked })
+            }
+            next => Ok(next),
+        }
+    }
+
+    /// The job of the fairness key whose turn it is.
+    fn next_turn(&mut self, ctx: &Context<'_>, rest: Rest) -> Result<Next, Idle> {
+        let (allowed, obstacle) = match self.check_new(ctx, false) {
+            Ok(()) => (Offer::FirstBesideRetries, None),
+            Err(obstacle) if self.check_new(ctx, true).is_ok() => (Offer::First, Some(obstacle)),
+            Err(obstacle) => (Offer::Retry, Some(obstacle)),
+        };
+        let scheduler = self.working.scheduler().ok_or(Idle::Empty)?;
+        let (offer, is_at_limit) = (scheduler.last_offer(), scheduler.free() == 0);
+        scheduler.next(allowed).ok_or_else(|| match obstacle.filter(|_| offer > Some(allowed)) {
+            Some(obstacle) => self.wait(obstacle),
+            None if offer.is_some() || is_at_limit => Idle::Blocked,
+            None if rest != Rest::Nothing => Idle::Later,
+            None => Idle::Empty,
+        })
+    }
+
+    /// `None` if the message is gone.
+    fn load_parked(
+        &mut self,
+        ctx: &mut Context<'_>,
+        job: u64,
+        share: Key,
+    ) -> Result<Option<Candidate>, Idle> {
+        let state = self.working.state();
+        match state.message(job, || self.reader.load(ctx.store, ctx.effects, job)) {
+            Ok(Some(message)) if state.parked.contains(job) => Ok(Some(Candidate { message, delivery: 1 })),
+            Ok(_) if self.working.scheduler().is_some() => {
+                self.working.skip(job, share);
+                Ok(None)
+            }
+            Err(Error::Cold(_)) => Err(Idle::Later),
+            unreadable => {
+                ctx.effects.queue.extend(unreadable.err().map(|error| Effect::Damaged(error.damage())));
+                Err(self.pace.delay(self.now.saturating_add(READ_AGAIN)))
+            }
+        }
+    }
+
+    /// Whether a message may be delivered for the first time. `is_healthy_key` stands for a fairness key without retries.
+    #[inline]
+    fn check_new(&self, ctx: &Context<'_>, is_healthy_key: bool) -> Result<(), Obstacle> {
+        if !may_deliver(ctx.outside.limits(), self.working.state().pending.len(), is_healthy_key) {
             Err(Obstacle::Memory)
         } else if self.is_refiltering {
             Err(Obstacle::Other(Idle::Later))
-        } else if self.working.keys().index().is_some_and(|index| index.has_unknown_keys()) {
+        } else if self.working.scheduler().is_some_and(|own| own.has_keyless_jobs()) {
             Err(Obstacle::Other(Idle::NoReceiver))
         } else {
             Ok(())
         }
     }
 
-    pub(super) fn wait(&mut self, obstacle: Obstacle) -> Idle {
+    fn wait(&mut self, obstacle: Obstacle) -> Idle {
         match obstacle {
             Obstacle::Memory => self.pace.delay(self.now.saturating_add(PAUSE)),
             Obstacle::Other(idle) => idle,
         }
     }
 
-    #[inline]
-    pub(super) fn first_delivery(&mut self, message: Message) -> Candidate {
-        let ordering = self.committed.definition().settings.ordering();
-        let key = self.working.keys().index().map(|_| key_of(ordering, &message.subject, &message.headers));
-        Candidate { message, delivery: 1, key }
-    }
-
-    /// The first message that has never been delivered, and does not wait for a key.
-    pub(super) fn next_in_order(&mut self, ctx: &mut Context<'_>, filter: &Filter) -> Result<Message, Idle> {
+    /// The first message after the position.
+    pub(super) fn next_in_order(&mut self, ctx: &mut Context<'_>) -> Result<Message, Idle> {
+        let filter = &self.committed.definition().settings.filter;
         loop {
-            let found = match self.working.next_parked(ctx, self.reader) {
-                Ok(None) if self.working.keys().has_unread() => return Err(Idle::Blocked),
-                Ok(None) => self.cursor.peek(ctx, self.reader, filter, self.working.state()),
-                freed => pending_if_cold(freed),
-            };
+            let found = self.cursor.peek(ctx, self.reader, filter, self.working.state());
             let Poll::Ready(found) = found else { return Err(Idle::Later) };
             let error = match found {
                 Ok(Some(message)) => return Ok(message),
@@ -269,20 +299,34 @@ impl Round<'_> {
         if may_deliver { ctx.proposed } else { &[] }
     }
 
-    /// Parks a message and returns its size. At a limit, the parked ones are still delivered, which frees memory.
-    fn park(&mut self, ctx: &Context<'_>, message: &Message, key: Key) -> Result<u64, Idle> {
-        let (parked, held_back_max) =
-            (self.working.state().parked.len(), self.committed.definition().settings.held_back_max());
-        if self.working.keys().index().is_some_and(|index| index.is_full(held_back_max)) {
+    /// Holds a message back for its ordering key, and returns its size. At a limit, the held ones are still delivered, which
+    /// frees memory.
+    fn hold(&mut self, ctx: &Context<'_>, message: &Message) -> Result<u64, Idle> {
+        let is_parked = self.working.state().parked.contains(message.sequence);
+        let needs_memory = !is_parked || self.committed.definition().settings.orders_by_header();
+        if self.working.scheduler().is_some_and(|own| own.has_full_lanes())
+            || needs_memory && !self.may_park(ctx)
+        {
             return Err(Idle::Blocked);
         }
-        if !self.working.state().parked.contains(message.sequence) && lacks_memory(ctx, parked) {
-            self.pace.retry_parking(self.now.saturating_add(PAUSE));
-            return Err(Idle::Blocked);
+        if is_parked {
+            self.working.hold(message);
+        } else {
+            self.cursor.taken(self.working.state(), message.sequence);
+            self.working.park(ctx, message.sequence, message.into());
         }
-        self.cursor.taken(self.working.state(), message.sequence);
-        self.working.park(message, key, self.now);
         Ok((message.headers.len() + message.payload.len()) as u64)
+    }
+
+    /// Whether there is memory for another parked job. If not, the consumer tries again later.
+    pub(super) fn may_park(&mut self, ctx: &Context<'_>) -> bool {
+        let (jobs, [_, bytes]) =
+            (self.working.scheduler().map_or(0, |own| own.waiting()), self.working.job_bytes());
+        let has_memory = may_park(ctx.outside.limits(), jobs, bytes);
+        if !has_memory {
+            self.pace.retry_parking(self.now.saturating_add(PAUSE));
+        }
+        has_memory
     }
 
     fn record(&mut self, ctx: &Context<'_>, candidate: &Candidate, holder: Holder) {

@@ -11,10 +11,12 @@ use store::Timestamp;
 
 use super::Leader;
 use super::ages::OldestMessage;
-use super::fairness::Fairness;
+use super::scheduler::{Offer, Scheduler};
 use crate::consumer::context::{Context, Loss};
-use crate::consumer::state::progress::{Holder, Pending, State};
-use crate::problems::{Outcomes, RecentOutcomes, Sample, Samples, Waits};
+use crate::consumer::state::job::JobState as Phase;
+use crate::consumer::state::progress::{Pending, State};
+use crate::consumer::state::settings::{keeps_messages, nanos};
+use crate::problems::{ConsumerFacts, Outcomes, RecentOutcomes, Sample, Samples};
 
 /// The pending messages that one report examines. It counts the others as unknown.
 const EXAMINED_MAX: usize = 1 << 18;
@@ -27,12 +29,18 @@ pub(super) struct Statistics {
     pub(super) finished: u64,
     pub(super) naks: u64,
     pub(super) timed_out: u64,
+    /// The attempts that workers have terminated with a dead letter.
+    pub(super) terminated: u64,
+    /// The jobs that were waiting for a retry when this leader began.
+    pub(super) inherited_failures: u64,
     /// The events that the stream has not taken yet, in the order of [`Loss::ALL`].
     pub(super) losses: [u64; Loss::ALL.len()],
     oldest_pending: OldestMessage,
     /// The oldest running and the oldest retrying job, unless that is the oldest pending one.
     oldest_in_state: Option<Box<[OldestMessage; 2]>>,
     oldest_parked: OldestMessage,
+    /// The oldest parked job that no key holds up, unless that is the oldest parked one.
+    oldest_ready: Option<Box<OldestMessage>>,
     pub(super) oldest_waiting: OldestMessage,
     /// The delivery count and time of the attempts that have reported progress, which restarts their ack wait.
     pub(super) delivered_at: BTreeMap<u64, (u32, Timestamp)>,
@@ -41,7 +49,11 @@ pub(super) struct Statistics {
 }
 
 impl Leader {
-    pub(crate) fn health(&mut self, ctx: &mut Context<'_>, info: &ConsumerInfo) -> (ConsumerHealth, Waits) {
+    pub(crate) fn health(
+        &mut self,
+        ctx: &mut Context<'_>,
+        info: &ConsumerInfo,
+    ) -> (ConsumerHealth, ConsumerFacts) {
         let (state, settings) = (self.working.state(), &self.working.definition().settings);
         let (unfinished, mut unused) = (info.num_pending + state.pending.len() as u64, Statistics::default());
         let statistics = match &mut self.statistics {
@@ -62,20 +74,74 @@ impl Leader {
         let older = |one: Option<Nanos>, other: Option<Nanos>| Some(one?.max(other?));
         let undelivered = older(parked, unread);
         let waiting = JobState { count: info.num_pending, oldest: undelivered };
+        let scheduler = self.working.scheduler();
+        let (held, first_ready) =
+            scheduler.map_or_else(|| (0, state.parked.first()), Scheduler::availability);
+        let ready = match first_ready {
+            None => Some(Nanos::ZERO),
+            first if first == state.parked.first() => parked,
+            first => statistics.oldest_ready.get_or_insert_default().age_of_held(ctx, state, first),
+        };
+        let (oldest_waiting, now) = (older(ready, unread), ctx.now());
+        let ack_wait = |own: &Pending| nanos(settings.wait(own.count).unwrap_or(0));
+        let due = self.working.redeliveries();
+        let first_due = due.iter().next().and_then(|job| state.pending.get(&job));
+        let due_age = first_due.map(|own| now.saturating_since(own.at).saturating_sub(ack_wait(own)));
+        let available = match info.paused {
+            true => JobState { count: 0, oldest: Some(Nanos::ZERO) },
+            false => JobState {
+                count: info.num_pending.saturating_sub(held as u64) + due.len() as u64,
+                oldest: older(oldest_waiting, Some(due_age.unwrap_or_default().into())),
+            },
+        };
+        let recent = statistics.recent_outcomes(now);
+        let jobs = Jobs {
+            waiting,
+            available: Some(available),
+            due: if info.paused { 0 } else { due.len() as u64 },
+            recent_attempts: recent.attempts,
+            recent_failures: recent.failed,
+            ..statistics.jobs(ctx, state, pending)
+        };
         let health = ConsumerHealth {
             oldest_unfinished: older(pending, undelivered),
-            oldest_waiting: if settings.limits_keys() && !settings.is_fair() { unread } else { undelivered },
+            oldest_waiting,
             retrying: state.redelivered,
             finished: statistics.finished,
-            jobs: Some(Box::new(Jobs { waiting, ..statistics.jobs(ctx, state, pending) })),
+            jobs: Some(Box::new(jobs)),
             ..ConsumerHealth::default()
         };
-        let sample =
-            health.oldest_unfinished.map(|age| Sample { at: ctx.now(), unfinished, age: age.duration() });
+        let sample = health.oldest_unfinished.map(|age| Sample { at: now, unfinished, age: age.duration() });
         let trend = sample.map(|sample| statistics.samples.observe(sample)).unwrap_or_default();
-        let lacks_memory = settings.is_fair() && self.pace.waits_to_park();
-        let stopped = self.working.fairness().map_or(0, Fairness::stopped);
-        (health, Waits { undelivered, trend, lacks_memory, stopped })
+        (health, ConsumerFacts { undelivered, trend, recent_timeouts: recent.timed_out, ..self.facts(ctx) })
+    }
+
+    /// The facts that need no statistics.
+    fn facts(&self, ctx: &Context<'_>) -> ConsumerFacts {
+        let (state, settings) = (self.working.state(), &self.working.definition().settings);
+        let (scheduler, oldest) = (self.working.scheduler(), state.pending.first_key_value());
+        ConsumerFacts {
+            lacks_memory: settings.is_fair() && self.pace.waits_to_park(),
+            is_at_limit: match scheduler.filter(|_| settings.is_fair()) {
+                Some(own) => {
+                    own.free() == 0
+                        || own.last_offer().is_some() && own.next(Offer::FirstBesideRetries).is_none()
+                }
+                None => state.pending.len() >= settings.pending_max,
+            },
+            keys: scheduler.map(Scheduler::key_facts).unwrap_or_default(),
+            last_sequence: ctx.store.state().last_sequence,
+            oldest_delivery: oldest
+                .map(|(_, own)| (own.count, ctx.now().saturating_since(own.at)))
+                .unwrap_or_default(),
+            ack_wait: nanos(oldest.and_then(|(_, own)| settings.wait(own.count)).unwrap_or(0)),
+            is_retrying: oldest.is_some_and(|(job, own)| {
+                matches!(state.state_of_pending(*job, own), Phase::Delayed | Phase::Due)
+            }),
+            holds_exhausted: state.exhausted.unacked() > 0,
+            is_queue: keeps_messages(ctx),
+            ..ConsumerFacts::default()
+        }
     }
 
     /// Adds the workers and the largest keys.
@@ -94,7 +160,7 @@ impl Leader {
             (Reverse(one.running), &one.id).cmp(&(Reverse(other.running), &other.id))
         });
         jobs.workers.truncate(WORKERS_MAX);
-        jobs.keys = self.working.fairness().map(Fairness::largest).unwrap_or_default();
+        jobs.keys = self.working.scheduler().map(Scheduler::largest).unwrap_or_default();
     }
 }
 
@@ -115,21 +181,30 @@ impl Statistics {
             .map_or(pending.at, |(_, at)| *at)
     }
 
-    /// All but the waiting jobs. `first_age` is that of the first pending message.
+    fn recent_outcomes(&mut self, now: Timestamp) -> Outcomes {
+        let failed = self.naks + self.timed_out + self.terminated + self.inherited_failures;
+        let attempts = failed + self.finished;
+        self.recent.observe(now, Outcomes { attempts, failed, timed_out: self.timed_out })
+    }
+
+    /// The pending jobs. `first_age` is that of the first pending message.
     fn jobs(&mut self, ctx: &mut Context<'_>, state: &State, first_age: Option<Nanos>) -> Jobs {
         let (mut counts, mut firsts, mut given_up) = ([0; 2], [None; 2], 0);
         let (now, mut first_start) = (ctx.now(), ctx.now());
         for (sequence, pending) in state.pending.iter().take(EXAMINED_MAX) {
-            if state.is_given_up(*sequence) {
-                given_up += 1;
-            } else if pending.holder != Holder::UNKNOWN {
-                let at = usize::from(pending.holder == Holder::RETRY);
-                counts[at] += 1;
-                firsts[at].get_or_insert(*sequence);
-                if pending.holder != Holder::RETRY {
+            let at = match state.state_of_pending(*sequence, pending) {
+                Phase::Running => {
                     first_start = first_start.min(self.delivery_time(*sequence, pending));
+                    0
                 }
-            }
+                Phase::Delayed | Phase::Due => 1,
+                other => {
+                    given_up += u64::from(other == Phase::GivenUp);
+                    continue;
+                }
+            };
+            counts[at] += 1;
+            firsts[at].get_or_insert(*sequence);
         }
         let [running, retrying] = [0, 1].map(|at| JobState {
             count: counts[at],
@@ -139,8 +214,7 @@ impl Statistics {
                 first => self.oldest_in_state.get_or_insert_default()[at].age_of_held(ctx, state, first),
             },
         });
-        let failed = self.naks + self.timed_out;
-        let recent = self.recent.observe(now, Outcomes { attempts: failed + self.finished, failed });
+
         Jobs {
             running,
             retrying,
@@ -149,8 +223,6 @@ impl Statistics {
             longest_run: now.saturating_since(first_start).into(),
             naks: self.naks,
             timed_out: self.timed_out,
-            recent_attempts: recent.attempts,
-            recent_failures: recent.failed,
             ..Jobs::default()
         }
     }

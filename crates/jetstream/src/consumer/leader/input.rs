@@ -73,9 +73,11 @@ impl Leader {
             // A confirmation would promise a dead letter that will never be written.
             Verb::Terminate(_) if is_filtered_out(working, ctx, sequence) => return false,
             Verb::Terminate(reason) => {
-                let pending = working.state().pending.len();
+                let (pending, was_running) =
+                    (working.state().pending.len(), working.state().state_of(sequence).is_in_attempt());
                 terminate(working, ctx, delivery, reason, now);
                 let is_dropped = working.state().pending.len() < pending;
+                self.statistics.get_or_insert_default().terminated += u64::from(was_running && !is_dropped);
                 self.count(Loss::Terminated, usize::from(is_dropped));
             }
             Verb::Unknown => {}
@@ -93,8 +95,12 @@ impl Leader {
         }
     }
 
-    /// Handles a pull request.
+    /// Handles a pull request. One without a reply subject and a body says that its connection has closed.
     pub fn handle_pull(&mut self, ctx: &mut Context<'_>, reply: &Bytes, headers: &[u8], body: &[u8]) {
+        if reply.is_empty() {
+            let worker = self.workers.find(headers).filter(|_| body.is_empty());
+            return worker.into_iter().for_each(|worker| self.working.abandon(worker));
+        }
         let jobs = self.working.state().pending.values().map(|pending| pending.holder);
         let holder = self.workers.holder_of(headers, jobs.chain(self.receivers.pulls().holders()));
         self.pull(ctx, PullMessage { reply, headers, body, holder });

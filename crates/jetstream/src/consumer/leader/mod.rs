@@ -12,25 +12,22 @@ mod cursor;
 mod dead_letters;
 mod deadlines;
 mod delivery;
-mod fair_delivery;
-mod fairness;
 mod flow_control;
 pub(super) mod handover;
 mod health;
 mod inactivity;
 mod input;
 mod journal;
-mod key_index;
-mod keys;
 mod pace;
 mod priority;
 mod pull;
 mod pull_queue;
 mod push;
+mod reading;
 mod receiver;
 mod receivers;
 mod redelivery_queue;
-mod unread;
+mod scheduler;
 pub(super) mod wire;
 mod workers;
 mod working;
@@ -56,7 +53,8 @@ use self::workers::Workers;
 use self::working::WorkingCopy;
 use super::context::{Context, Loss};
 use super::state::committed::Committed;
-use super::state::progress::State;
+use super::state::initial_list::INITIAL_LISTED_MAX;
+use super::state::progress::{Holder, State};
 use super::state::report::Report;
 use super::state::settings::Settings;
 use crate::reader::Reader;
@@ -104,6 +102,14 @@ impl Leader {
             statistics: None,
         };
         leader.handle_retention(ctx, committed);
+        if committed.state().initial.as_ref().is_some_and(|own| own.sequences.len() > INITIAL_LISTED_MAX) {
+            leader.working.remember_passed(ctx);
+        }
+        if let retries @ 1.. =
+            committed.state().pending.values().filter(|own| own.holder == Holder::RETRY).count()
+        {
+            leader.statistics.get_or_insert_default().inherited_failures = retries as u64;
+        }
         for sequence in committed.state().dead_letters.iter().flat_map(|log| log.open.keys()) {
             leader.dead_letters.get_or_insert_default().add(*sequence, now);
         }
@@ -131,6 +137,11 @@ impl Leader {
     /// Turns the replayed jobs into dead letters again. Returns the number that no stream has confirmed yet.
     pub(crate) fn give_up_replayed(&mut self, ctx: &mut Context<'_>, reason: &str) -> usize {
         self.working.give_up_replayed(ctx, reason)
+    }
+
+    /// Removes the replayed jobs for whose sequence and subject `is_purged` holds.
+    pub(crate) fn purge_replayed(&mut self, ctx: &Context<'_>, is_purged: impl Fn(u64, &[u8]) -> bool) {
+        self.working.purge_replayed(is_purged, ctx.now());
     }
 
     /// The state and report with the uncommitted changes.
@@ -171,7 +182,7 @@ impl Leader {
 
     /// Whether `handle_appended` must be called. A fair consumer reads the keys of new messages before a worker is free.
     pub(crate) fn follows_appends(&self) -> bool {
-        self.is_waited_for() || self.working.fairness().is_some()
+        self.is_waited_for() || self.working.definition().settings.is_fair()
     }
 
     /// Whether a client, a dead letter or the next delivery waits for the commit of the last command.
@@ -248,8 +259,7 @@ impl Leader {
         }
         if let Some(keys) = &mut info.subjects_ack_pending {
             keys.is_blocked |= self.pace.waits_to_park();
-            delivery::prepare(ctx, &mut self.working, &mut self.pace);
-            self.working.keys().describe(settings, info);
+            self.working.scheduler().into_iter().for_each(|own| own.describe(settings, info));
         }
         self.with_ordered_output(ctx, |leader, ctx| leader.receivers.describe(ctx, info));
     }
@@ -319,8 +329,8 @@ impl Leader {
 
     /// Updates the working memory that the consumer is charged for.
     fn account(&mut self) {
-        let (pulls, State { pending, parked, .. }) = (self.receivers.pulls(), self.working.state());
-        let keys = self.working.definition().settings.key_bytes(pending.len(), parked.len());
+        let (pulls, State { pending, .. }) = (self.receivers.pulls(), self.working.state());
+        let keys = self.working.job_bytes().iter().sum::<usize>();
         let bytes = pulls.reply_bytes() + self.workers.bytes() + self.working.journal.held_bytes() + keys;
         self.charge.set(pulls.len(), bytes, pending.len());
     }

@@ -24,10 +24,6 @@ impl RedeliveryQueue {
         self.0.as_ref().map_or(0, |order| order.numbers.len())
     }
 
-    pub(super) fn contains(&self, sequence: u64) -> bool {
-        self.0.as_ref().is_some_and(|order| order.numbers.contains_key(&sequence))
-    }
-
     /// The sequences in the order of their redelivery.
     pub(super) fn iter(&self) -> impl Iterator<Item = u64> {
         self.0.iter().flat_map(|order| {
@@ -112,7 +108,7 @@ mod tests {
         for sequence in [5, 2, 9, 2, 7] {
             queue.push(sequence);
         }
-        assert!(queue.contains(2) && !queue.contains(1) && queue.len() == 4);
+        assert!(queue.iter().any(|own| own == 2) && queue.iter().all(|own| own != 1) && queue.len() == 4);
         assert!(queue.remove(5) && !queue.remove(5));
         queue.push(5);
         assert_eq!(all(&mut queue), [2, 9, 7, 5]);

@@ -29,9 +29,7 @@ struct Table {
 impl Workers {
     /// The connection that has sent a pull request with these headers. `in_use` are the holders of all jobs and requests.
     pub(super) fn holder_of(&mut self, headers: &[u8], in_use: impl Iterator<Item = Holder>) -> Holder {
-        let line =
-            headers.strip_prefix(WORKER_BLOCK_START).and_then(|rest| rest.split(|own| *own == b'\r').next());
-        let Some(description) = line.filter(|own| (1..=DESCRIPTION_BYTES_MAX).contains(&own.len())) else {
+        let Some(description) = description_in(headers) else {
             return Holder::ANONYMOUS;
         };
         let table = self.0.get_or_insert_default();
@@ -46,6 +44,11 @@ impl Workers {
         table.holders.insert(description.into(), holder);
         table.bytes += ENTRY_BYTES + description.len();
         holder
+    }
+
+    /// The connection that these headers name, if it is known.
+    pub(super) fn find(&self, headers: &[u8]) -> Option<Holder> {
+        self.0.as_ref()?.holders.get(description_in(headers)?).copied()
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -63,6 +66,11 @@ impl Workers {
         let all = self.0.iter().flat_map(|table| &table.holders);
         all.map(|(description, holder)| (*holder, worker(description))).collect()
     }
+}
+
+fn description_in(headers: &[u8]) -> Option<&[u8]> {
+    let line = headers.strip_prefix(WORKER_BLOCK_START)?.split(|own| *own == b'\r').next()?;
+    (1..=DESCRIPTION_BYTES_MAX).contains(&line.len()).then_some(line)
 }
 
 impl Table {

@@ -7,7 +7,9 @@ use store::stream::StreamStore;
 
 use super::command::{CommandError, Operation, Operations};
 use super::exhausted::ACKED_AND_KEPT;
-use super::progress::{Await, Cause, Holder, State};
+use super::job::{Await, Event};
+use super::passed::Passed;
+use super::progress::{Cause, Holder, State};
 use super::replays::is_alias;
 use super::report::Report;
 
@@ -83,57 +85,59 @@ impl<'a> Transition<'a> {
     }
 
     fn apply(&mut self, operation: Operation, at: Timestamp, cause: Option<Cause>) {
-        match operation {
+        let (job, event) = match operation {
             Operation::Delivered { first, count, position } => {
-                self.deliver(first..=first + (count - 1), position, at)
-            }
-            Operation::Redelivered { sequence, position, deliveries } => {
-                self.state.redeliver(sequence, position, at, deliveries, Holder::UNKNOWN);
+                return self.deliver(first..=first + (count - 1), position, at);
             }
             Operation::Acked { first, count } => {
-                (first..first + count).for_each(|sequence| self.ack(sequence))
+                return (first..first + count).for_each(|sequence| self.finish(sequence, &Event::Ack));
             }
-            Operation::AckedUpTo { sequence } if self.unacknowledged => self.finish_delivered(0..=sequence),
-            Operation::AckedUpTo { sequence } => self.ack_up_to(sequence),
-            Operation::Postponed { sequence, at } => {
-                if let Some(pending) = self.state.pending.get_mut(&sequence) {
-                    pending.at = at;
-                }
+            Operation::AckedUpTo { sequence } if self.unacknowledged => {
+                return self.finish_delivered(0..=sequence);
             }
-            Operation::Naked { sequence, at } => {
-                if let Some(pending) = self.state.pending.get_mut(&sequence) {
-                    (pending.at, pending.holder) = (at, Holder::RETRY);
-                }
-            }
-            Operation::Unparked { sequence } => _ = self.state.parked.remove(sequence),
-            Operation::Exhausted { sequence } => {
-                let pending = self.state.exhaust(sequence);
-                self.applied.acked_and_kept +=
-                    usize::from(pending.is_some_and(|own| own.count == ACKED_AND_KEPT));
-                self.applied.exhausted.push(sequence);
-            }
-            Operation::Parked { sequence } => self.state.park(sequence, self.is_stored(sequence)),
-            Operation::GivenUp { sequence } => {
-                self.state.give_up(sequence, cause.unwrap_or(Cause::MaxDeliver));
-                self.applied.given_up.push(sequence);
-            }
+            Operation::AckedUpTo { sequence } => return self.ack_up_to(sequence),
             Operation::DeadLettered { sequence } => {
-                self.state.count_dead_letter();
                 self.applied.dead_lettered += 1;
-                self.ack(sequence);
+                return self.finish(sequence, &Event::DeadLetter);
+            }
+            Operation::Redelivered { sequence, position, deliveries } => {
+                (sequence, Event::Redeliver { position, at, count: deliveries, holder: Holder::UNKNOWN })
+            }
+            Operation::Postponed { sequence, at } => (sequence, Event::Postpone { at }),
+            Operation::Naked { sequence, at } => (sequence, Event::Nak { at }),
+            Operation::Parked { sequence } => (sequence, Event::Park { is_stored: self.is_stored(sequence) }),
+            Operation::Unparked { sequence } => (sequence, Event::Unpark),
+            Operation::Exhausted { sequence } => {
+                let is_acked =
+                    self.state.pending.get(&sequence).is_some_and(|own| own.count == ACKED_AND_KEPT);
+                self.applied.acked_and_kept += usize::from(is_acked);
+                self.applied.exhausted.push(sequence);
+                (sequence, Event::Exhaust)
+            }
+            Operation::GivenUp { sequence } => {
+                self.applied.given_up.push(sequence);
+                (sequence, Event::GiveUp(cause.unwrap_or(Cause::MaxDeliver)))
             }
             Operation::Sign(signer) => {
-                self.state.set_signer(signer);
                 self.applied.sets_signer = true;
+                return self.state.set_signer(signer);
             }
-            Operation::Skipped { .. } => {}
-        }
+            Operation::Remember { reach, advance } => {
+                self.state.passed.get_or_insert_with(|| Box::new(Passed::new(reach, advance)));
+                return;
+            }
+            Operation::Skipped { .. } => return,
+        };
+        self.state.apply(job, &event);
     }
 
     fn deliver(&mut self, sequences: RangeInclusive<u64>, position: u64, at: Timestamp) {
         let (first, last) = (*sequences.start(), *sequences.end());
         if self.unacknowledged {
-            self.state.deliver(last, position + (last - first), at, Await::Apply);
+            self.state.apply(
+                last,
+                &Event::Deliver { position: position + (last - first), at, awaits: Await::Apply },
+            );
             return self.finish_delivered(sequences);
         }
         let stored = self.store.state();
@@ -143,7 +147,7 @@ impl<'a> Transition<'a> {
             // A message that was removed since its delivery needs no acknowledgement.
             let is_stored = all_stored || self.is_stored(sequence);
             let awaits = if is_stored { Await::Ack(Holder::UNKNOWN) } else { Await::Nothing };
-            self.state.deliver(sequence, position, at, awaits);
+            self.state.apply(sequence, &Event::Deliver { position, at, awaits });
         }
     }
 
@@ -151,12 +155,9 @@ impl<'a> Transition<'a> {
         is_alias(sequence) || !matches!(self.store.subject_of(sequence), Ok(None))
     }
 
-    fn ack(&mut self, sequence: u64) {
-        if self.state.finish(sequence).is_none() {
-            self.state.exhausted.remove(sequence);
-            self.state.unapplied.remove(&sequence);
-        }
-        self.state.release_replayed(sequence);
+    #[inline]
+    fn finish(&mut self, sequence: u64, event: &Event) {
+        self.state.apply(sequence, event);
         match self.applied.acked.last_mut() {
             Some(last) if *last.end() + 1 == sequence => *last = *last.start()..=sequence,
             _ => self.applied.acked.push(sequence..=sequence),
@@ -168,7 +169,7 @@ impl<'a> Transition<'a> {
         let pending = pending.range(..=last).map(|(sequence, _)| sequence);
         let exhausted = exhausted.range(..=last).map(|(sequence, _)| sequence);
         let done: Vec<u64> = unapplied.range(..=last).chain(pending).chain(exhausted).copied().collect();
-        done.into_iter().for_each(|sequence| self.ack(sequence));
+        done.into_iter().for_each(|sequence| self.finish(sequence, &Event::Ack));
     }
 
     /// With ack policy `none`, a delivered message is done.

@@ -14,7 +14,9 @@ use store::Timestamp;
 use store::stream::{Error as StoreError, StreamStore};
 
 use super::definition::Definition;
+use super::job::Event;
 use super::listing::Listing;
+use super::passed::Passed;
 use super::progress::{Cause, DeadLetterLog, PARKED_LISTED_MAX, Pending, Position, State, clean};
 use super::replays::{ALIAS, Replays};
 use super::sequences::Sequences;
@@ -55,6 +57,8 @@ pub(crate) fn document(
     floor: Position,
     last: u64,
 ) -> ConsumerDocument {
+    let mut passed = Vec::new();
+    state.passed.iter().for_each(|own| own.encode(&mut passed));
     let state = match state.parked.first().filter(|_| state.parked.len() > PARKED_LISTED_MAX) {
         None => listed(state, &state.parked, floor, last),
         Some(first) => {
@@ -64,7 +68,7 @@ pub(crate) fn document(
             ConsumerState { exact: Some(Box::new(exact)), ..before }
         }
     };
-    ConsumerDocument { config: Some(config.clone()), state: Some(state) }
+    ConsumerDocument { config: Some(config.clone()), state: Some(ConsumerState { passed, ..state }) }
 }
 
 /// The state up to `last`, with `parked` among the pending messages.
@@ -135,6 +139,11 @@ pub(crate) fn read(
         let stored = parked.range(first.max(1)..=position.stream);
         state.parked.extend(stored.filter(|sequence| !state.pending.contains_key(sequence)));
     }
+    if !document.passed.is_empty() {
+        let mut passed = Passed::decode(&mut Reader::new(&document.passed)).ok_or(DocumentError::Parked)?;
+        passed.truncate(position.stream);
+        state.passed = Some(Box::new(passed));
+    }
     let given_up = redelivered.keys().filter(|sequence| {
         (first..=position.stream).contains(*sequence) && !state.pending.contains_key(*sequence)
     });
@@ -186,7 +195,7 @@ pub(crate) fn forget_missing(state: &mut State, store: &dyn StreamStore) -> Resu
     for sequence in state.held(0..=ALIAS - 1) {
         missing.extend(store.subject_of(sequence)?.is_none().then_some(sequence));
     }
-    missing.into_iter().for_each(|sequence| _ = state.remove(sequence));
+    missing.into_iter().for_each(|sequence| _ = state.apply(sequence, &Event::Remove));
     Ok(())
 }
 
@@ -242,7 +251,7 @@ impl State {
         for (sequence, PendingDeadLetter { terminated }) in &document.pending {
             let cause =
                 terminated.as_ref().map_or(Cause::MaxDeliver, |reason| Cause::Terminated(clean(reason)));
-            self.give_up(*sequence, cause);
+            self.apply(*sequence, &Event::GiveUp(cause));
         }
     }
 }
@@ -250,7 +259,8 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consumer::state::progress::{Await, Holder};
+    use crate::consumer::state::job::Await;
+    use crate::consumer::state::progress::Holder;
 
     fn config() -> ConsumerConfig {
         ConsumerConfig {
@@ -312,7 +322,7 @@ mod tests {
     #[test]
     fn parked_messages_are_backed_up_as_pending() {
         let mut consumer = consumer();
-        consumer.park(21, true);
+        consumer.apply(21, &Event::Park { is_stored: true });
         let state = document(&config(), &consumer, Position { consumer: 2, stream: 11 }, 30).state.unwrap();
         assert_eq!(state.pending[&21], PendingMessage { sequence: 9, timestamp: 0 });
     }
@@ -320,8 +330,11 @@ mod tests {
     #[test]
     fn with_very_many_parked_messages_only_the_extension_passes_them() {
         let (mut consumer, last) = (consumer(), 200_000);
-        (21..last).for_each(|sequence| consumer.park(sequence, true));
-        consumer.deliver(500, 10, Timestamp(7), Await::Ack(Holder::UNKNOWN));
+        (21..last).for_each(|sequence| _ = consumer.apply(sequence, &Event::Park { is_stored: true }));
+        consumer.apply(
+            500,
+            &Event::Deliver { position: 10, at: Timestamp(7), awaits: Await::Ack(Holder::UNKNOWN) },
+        );
         let mut state = document(&config(), &consumer, consumer.floor(), last).state.unwrap();
         assert!(serde_json::to_vec(&state).unwrap().len() < 50_000);
         consumer.applied = last - 1;
@@ -334,7 +347,7 @@ mod tests {
     #[test]
     fn a_message_that_failed_its_only_delivery_is_still_needed_after_a_restore() {
         let mut consumer = consumer();
-        consumer.exhaust(12);
+        consumer.apply(12, &Event::Exhaust);
         let backup = document(&config(), &consumer, consumer.floor(), 30).state.unwrap();
         assert_eq!(*read(&config(), &backup, (10, 30)).unwrap().exhausted, [(12, 1), (13, 3)].into());
     }

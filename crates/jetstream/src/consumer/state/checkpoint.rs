@@ -11,6 +11,7 @@ use store::Timestamp;
 use super::command::{put_cause, read_cause};
 use super::definition::Definition;
 use super::exhausted::Exhausted;
+use super::passed::Passed;
 use super::progress::{DeadLetterLog, Holder, InitialValues, PARKED_LISTED_MAX, Pending, Position, State};
 use super::replays::Replays;
 use super::sequence_set::SequenceSet;
@@ -25,12 +26,15 @@ const VERSION_REPLAYS: u8 = 3;
 /// The version of a state with waiting retries or many parked messages. It has those first, and then the number and the
 /// content of an earlier version, without parked messages.
 const VERSION_JOBS: u8 = 4;
+/// The version of a state that remembers passed jobs. It has those first, and then the content of version 4, with the
+/// initial values as runs.
+const VERSION_PASSED: u8 = 5;
 
 /// An encoded consumer cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
     /// It has an unknown version.
-    #[error("consumer state of version {found}, this server reads versions up to {VERSION_JOBS}")]
+    #[error("consumer state of version {found}, this server reads versions up to {VERSION_PASSED}")]
     Version {
         /// The version found.
         found: u8,
@@ -89,6 +93,7 @@ impl State {
             generation,
             initial: _,
             parked: _,
+            passed: _,
             redelivered: _,
         } = self;
         for number in [delivered.consumer, delivered.stream, *applied, *generation] {
@@ -109,7 +114,11 @@ impl State {
         match initial {
             Some(initial) => {
                 out.put_varint(initial.up_to);
-                put_ascending(out, initial.sequences.len(), initial.sequences.after(0));
+                if self.passed.is_some() {
+                    initial.sequences.encode_runs(out);
+                } else {
+                    put_ascending(out, initial.sequences.len(), initial.sequences.after(0));
+                }
             }
             None => out.put_varint(0),
         }
@@ -133,7 +142,7 @@ impl State {
         }
     }
 
-    fn decode(reader: &mut Reader<'_>, version: u8) -> Option<Self> {
+    fn decode(reader: &mut Reader<'_>, version: u8, passed: Option<Box<Passed>>) -> Option<Self> {
         let delivered = Position { consumer: reader.varint().ok()?, stream: reader.varint().ok()? };
         let (applied, generation) = (reader.varint().ok()?, reader.varint().ok()?);
         let mut pending = BTreeMap::new();
@@ -153,10 +162,13 @@ impl State {
         let unapplied: BTreeSet<u64> = ascending(reader)?.into_iter().collect();
         let initial = match reader.varint().ok()? {
             0 => None,
+            up_to if passed.is_some() => {
+                Some(Box::new(InitialValues { sequences: SequenceSet::decode_runs(reader)?, up_to }))
+            }
             up_to => {
                 let mut sequences = SequenceSet::default();
                 visit_ascending(reader, |sequence| sequences.insert(sequence))?;
-                Some(Box::new(InitialValues { sequences, up_to }))
+                Some(Box::new(InitialValues { sequences: sequences.compacted(), up_to }))
             }
         };
         let dead_letters = if version >= VERSION_DEAD_LETTERS {
@@ -175,15 +187,16 @@ impl State {
             applied,
             initial,
             dead_letters,
+            passed,
             generation,
         };
         reader.is_empty().then_some(state)
     }
 
-    fn decode_with_jobs(reader: &mut Reader<'_>) -> Option<Self> {
+    fn decode_with_jobs(reader: &mut Reader<'_>, passed: Option<Box<Passed>>) -> Option<Self> {
         let (retries, parked) = (ascending(reader)?, Sequences::decode(reader)?);
         let version = reader.u8().ok().filter(|version| (VERSION..VERSION_JOBS).contains(version))?;
-        let mut state = Self { parked, ..Self::decode(reader, version)? };
+        let mut state = Self { parked, ..Self::decode(reader, version, passed)? };
         for sequence in retries {
             state.pending.get_mut(&sequence)?.holder = Holder::RETRY;
         }
@@ -196,7 +209,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<(Arc<Definition>, State), StateError>
     let damaged = || StateError::Damaged { size: bytes.len() };
     let mut reader = Reader::new(bytes);
     let version = match reader.u8().map_err(|_| damaged())? {
-        known @ VERSION..=VERSION_JOBS => known,
+        known @ VERSION..=VERSION_PASSED => known,
         found => return Err(StateError::Version { found }),
     };
     let name = reader.string().map_err(|_| damaged())?;
@@ -205,8 +218,10 @@ pub(crate) fn read(bytes: &[u8]) -> Result<(Arc<Definition>, State), StateError>
     let config = reader.string().map_err(|_| damaged())?;
     let config: ConsumerConfig = decode(config, Mode::Lenient)?;
     let state = match version {
-        VERSION_JOBS => State::decode_with_jobs(&mut reader),
-        _ => State::decode(&mut reader, version),
+        VERSION_PASSED => Passed::decode(&mut reader)
+            .and_then(|passed| State::decode_with_jobs(&mut reader, Some(Box::new(passed)))),
+        VERSION_JOBS => State::decode_with_jobs(&mut reader, None),
+        _ => State::decode(&mut reader, version, None),
     };
     Ok((Definition::new(name, created, Arc::new(config)), state.ok_or_else(damaged)?))
 }
@@ -218,17 +233,23 @@ pub(crate) fn write(
     initial: Option<&InitialValues>,
     out: &mut Vec<u8>,
 ) {
-    let retries = state.pending.iter().filter(|(_, pending)| pending.holder == Holder::RETRY);
+    let retries =
+        state.pending.iter().filter(|(_, pending)| matches!(pending.holder, Holder::RETRY | Holder::DUE));
     let retries = Vec::from_iter(retries.map(|(sequence, _)| *sequence));
-    let has_jobs = !retries.is_empty() || state.parked.len() > PARKED_LISTED_MAX;
-    out.put_byte(if has_jobs { VERSION_JOBS } else { state.version() });
+    let version = match state.passed {
+        Some(_) => VERSION_PASSED,
+        None if !retries.is_empty() || state.parked.len() > PARKED_LISTED_MAX => VERSION_JOBS,
+        None => state.version(),
+    };
+    out.put_byte(version);
     out.put_string(definition.name.as_bytes());
     out.put_signed(definition.created.0);
     // A configuration consists of texts and numbers, which always have a JSON form.
     out.put_string(&api::json::to_vec(&*definition.config).unwrap_or_default());
-    if !has_jobs {
+    if version < VERSION_JOBS {
         return state.encode(initial, &state.parked, out);
     }
+    state.passed.iter().for_each(|passed| passed.encode(out));
     put_ascending(out, retries.len(), retries.into_iter());
     state.parked.encode(out);
     out.put_byte(state.version());

@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use codec::{Put, Reader};
 use store::Timestamp;
 
+use super::passed::Advance;
 use super::progress::Cause;
 use super::replays::Signer;
 
@@ -31,6 +32,7 @@ const SKIPPED: u8 = 10;
 const SIGN: u8 = 11;
 const NAKED: u8 = 12;
 const UNPARKED: u8 = 13;
+const REMEMBER: u8 = 14;
 
 /// The causes in a `GIVEN_UP` operation.
 const MAX_DELIVER: u8 = 0;
@@ -81,8 +83,10 @@ pub(crate) enum Operation {
     Sign(Signer),
     /// Like `Postponed`, for a message that waits for its retry.
     Naked { sequence: u64, at: Timestamp },
-    /// The filter no longer matches a parked message.
+    /// The filter no longer matches a parked message, or a purge has removed a replayed job.
     Unparked { sequence: u64 },
+    /// From now on, the state has a [`Passed`](super::passed::Passed), and checkpoints have version 5.
+    Remember { reach: u64, advance: Advance },
 }
 
 /// The command of the current turn.
@@ -243,6 +247,11 @@ fn encode(operation: &Operation, out: &mut BytesMut) {
             out.put_byte(DEAD_LETTERED);
             out.put_varint(sequence);
         }
+        Operation::Remember { reach, advance } => {
+            out.put_byte(REMEMBER);
+            out.put_varint(reach);
+            out.put_byte(advance as u8);
+        }
         Operation::Sign(signer) => {
             out.put_byte(SIGN);
             signer.encode(out);
@@ -311,6 +320,9 @@ impl<'a> Operations<'a> {
                 Operation::GivenUp { sequence }
             }
             DEAD_LETTERED => Operation::DeadLettered { sequence: reader.varint().ok()? },
+            REMEMBER => {
+                Operation::Remember { reach: reader.varint().ok()?, advance: Advance::decode(reader)? }
+            }
             SIGN => Operation::Sign(Signer::decode(reader)?),
             SKIPPED => {
                 Operation::Skipped { delivered: reader.varint().ok()?, ack_floor: reader.varint().ok()? }

@@ -11,6 +11,7 @@ use super::backlog::Backlog;
 use super::command::{CommandError, Operation, Operations};
 use super::definition::Definition;
 use super::displaced::Displaced;
+use super::job::Event;
 use super::progress::State;
 use super::replays::ReplayChange;
 use super::report::Report;
@@ -144,8 +145,11 @@ impl Committed {
         let sequence = removed.sequence;
         if self.state.covers(sequence) && self.state.is_holding() {
             self.dirty = true;
-            if let Some(pending) = self.report.remove_from(&mut self.state, sequence, reason) {
-                self.displaced.insert(&self.definition.settings, sequence, Some(&removed.subject), pending);
+            if let Some(pending) = self.state.pending.get(&sequence) {
+                self.displaced.insert(&self.definition.settings, sequence, Some(&removed.subject), *pending);
+            }
+            if let Some(change) = self.state.apply(sequence, &Event::Remove) {
+                self.report.follow_removal(&self.state, change, reason);
             }
         }
     }
@@ -153,6 +157,16 @@ impl Committed {
     pub(crate) fn replay(&mut self, change: &ReplayChange) {
         self.dirty = true;
         self.state.replay(change);
+    }
+
+    /// Parks a job that another consumer of the work queue had taken. Returns false if it has no such job.
+    pub(crate) fn reclaim(&mut self, job: u64) -> bool {
+        let is_reclaimed = self.state.reclaim(job);
+        if is_reclaimed {
+            self.dirty = true;
+            self.report.floor.limit_to(&self.state);
+        }
+        is_reclaimed
     }
 
     pub(crate) fn purge(&mut self, up_to: u64) {
@@ -170,7 +184,9 @@ impl Committed {
             self.report.forget_skipped();
         }
         self.definition = Definition::new(Arc::clone(name), *created, Arc::clone(update.config()));
-        update.refilter(&mut self.state);
+        if update.refilter(&mut self.state) {
+            self.report.floor.limit_to(&self.state);
+        }
         self.dirty = true;
     }
 

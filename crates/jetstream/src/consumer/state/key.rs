@@ -9,12 +9,19 @@ use codec::header;
 const NAME_BYTES_MAX: usize = 64;
 
 /// The hash of a key. A collision only makes two keys wait for each other.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub(crate) struct Key(u64);
 
 impl Key {
-    /// The fairness key of all replayed jobs.
-    pub(crate) const REPLAYS: Self = Self(0);
+    /// The key of all jobs, if the consumer has none of this kind.
+    pub(crate) const NONE: Self = Self(0);
+}
+
+/// A job's ordering key and fairness key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Keys {
+    pub(crate) lane: Key,
+    pub(crate) share: Key,
 }
 
 /// The text of a key that is taken from the subject.

@@ -149,7 +149,7 @@ impl Listing {
     pub(crate) fn initial_values(&self, last: u64) -> Option<InitialValues> {
         assert!(self.is_complete(), "the listing has steps left");
         let up_to = last.min(*self.among.end());
-        (self.found.len() > 0).then(|| InitialValues { sequences: self.found.clone(), up_to })
+        (self.found.len() > 0).then(|| InitialValues { sequences: self.found.compacted(), up_to })
     }
 }
 

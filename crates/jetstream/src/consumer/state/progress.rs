@@ -10,7 +10,8 @@ use store::Timestamp;
 use store::stream::{Error, Message, StreamStore};
 
 use super::exhausted::{ACKED_AND_KEPT, Exhausted};
-use super::replays::{ALIAS, Job, ReplayChange, Replays, Signer, is_alias};
+use super::passed::Passed;
+use super::replays::{ALIAS, Job, Replays, Signer, is_alias};
 use super::sequence_set::SequenceSet;
 use super::sequences::Sequences;
 use crate::consumer::subjects::AckTokens;
@@ -46,12 +47,14 @@ pub(crate) struct Pending {
 pub(crate) struct Holder(pub(crate) u32);
 
 impl Holder {
-    /// An earlier leader has delivered it. It runs, or has got a NAK that was not logged.
+    /// Its worker has disconnected, or an earlier leader has delivered it.
     pub(crate) const UNKNOWN: Self = Self(0);
     /// Its attempt has failed, and it waits for the next.
     pub(crate) const RETRY: Self = Self(1);
+    /// Its next attempt waits for a worker.
+    pub(crate) const DUE: Self = Self(2);
     /// It runs on a connection that this leader does not know. Higher numbers stand for known ones.
-    pub(crate) const ANONYMOUS: Self = Self(2);
+    pub(crate) const ANONYMOUS: Self = Self(3);
 }
 
 impl Pending {
@@ -69,16 +72,6 @@ pub(crate) struct InitialValues {
     pub(crate) sequences: SequenceSet,
     /// Last sequence of the stream at that time.
     pub(crate) up_to: u64,
-}
-
-/// What a delivered message waits for before the stream may remove it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Await {
-    Ack(Holder),
-    /// The message has been removed already.
-    Nothing,
-    /// The commit of its delivery, with ack policy `none`.
-    Apply,
 }
 
 /// Why a message was given up.
@@ -129,6 +122,8 @@ pub(crate) struct State {
     pub(crate) initial: Option<Box<InitialValues>>,
     /// `None` until the first dead letter.
     pub(crate) dead_letters: Option<Box<DeadLetterLog>>,
+    /// `None` until the leader logs that it is needed.
+    pub(crate) passed: Option<Box<Passed>>,
     /// Counts resets. Commands of an earlier generation are ignored.
     pub(crate) generation: u64,
 }
@@ -145,60 +140,14 @@ impl State {
         }
     }
 
-    /// A message was delivered for the first time.
-    pub(crate) fn deliver(&mut self, sequence: u64, position: u64, at: Timestamp, awaits: Await) {
-        self.delivered.consumer = self.delivered.consumer.max(position);
-        if (sequence <= self.delivered.stream || is_alias(sequence)) && !self.parked.remove(sequence) {
-            return;
-        }
-        if awaits == Await::Apply {
-            self.delivered.stream = self.delivered.stream.max(sequence);
-            return;
-        }
-        if !is_alias(sequence) {
-            self.pass(sequence);
-        }
-        if let Await::Ack(holder) = awaits {
-            self.pending.insert(sequence, Pending { position, at, count: 1, holder });
-        }
-    }
-
     /// With ack policy `none`, records that the deliveries up to this message are applied.
     pub(crate) fn apply_delivery(&mut self, sequence: u64) {
         self.applied = self.applied.max(sequence);
         self.skip_initial(sequence);
     }
 
-    /// A message was delivered again.
-    pub(crate) fn redeliver(
-        &mut self,
-        sequence: u64,
-        position: u64,
-        at: Timestamp,
-        count: u32,
-        holder: Holder,
-    ) {
-        self.delivered.consumer = self.delivered.consumer.max(position);
-        let Some(pending) = self.pending.get_mut(&sequence) else { return };
-        (pending.at, pending.holder) = (at, holder);
-        if count > pending.count {
-            self.redelivered += u64::from(pending.count == 1);
-            pending.count = count;
-        }
-    }
-
-    /// Holds a message back. `is_stored` is false if it has been removed since.
-    pub(crate) fn park(&mut self, sequence: u64, is_stored: bool) {
-        if sequence > self.delivered.stream {
-            self.pass(sequence);
-            if is_stored {
-                self.parked.insert(sequence);
-            }
-        }
-    }
-
     /// New messages begin after this one.
-    fn pass(&mut self, sequence: u64) {
+    pub(super) fn pass(&mut self, sequence: u64) {
         self.delivered.stream = self.delivered.stream.max(sequence);
         self.skip_initial(sequence);
     }
@@ -212,16 +161,6 @@ impl State {
         }
     }
 
-    /// Removes a message from the pending ones, and returns its entry.
-    pub(crate) fn finish(&mut self, sequence: u64) -> Option<Pending> {
-        let pending = self.pending.remove(&sequence)?;
-        if let Some(dead_letters) = &mut self.dead_letters {
-            dead_letters.open.remove(&sequence);
-        }
-        self.redelivered -= u64::from(pending.count > 1);
-        Some(pending)
-    }
-
     /// The highest sequence up to `last` that an ack-all reaches with `count` pending and `count` exhausted messages.
     pub(crate) fn ack_step_end(&self, last: u64, count: u64) -> u64 {
         let count = usize::try_from(count).unwrap_or(usize::MAX);
@@ -231,22 +170,6 @@ impl State {
         let pending = self.pending.range(..=last).nth(count).map(|(sequence, _)| sequence);
         let exhausted = self.exhausted.range(..=last).nth(count).map(|(sequence, _)| sequence);
         pending.into_iter().chain(exhausted).min().map_or(last, |beyond| beyond.saturating_sub(1))
-    }
-
-    /// Moves a pending message to the exhausted ones.
-    pub(crate) fn exhaust(&mut self, sequence: u64) -> Option<Pending> {
-        let pending = self.finish(sequence)?;
-        self.exhausted.insert(sequence, pending.count);
-        Some(pending)
-    }
-
-    /// Marks a pending message as waiting for its dead letter. Returns false if nothing changed.
-    pub(crate) fn give_up(&mut self, sequence: u64, cause: Cause) -> bool {
-        if !self.pending.contains_key(&sequence) || self.is_given_up(sequence) {
-            return false;
-        }
-        self.dead_letters.get_or_insert_default().open.insert(sequence, cause);
-        true
     }
 
     /// Why a message waits for its dead letter, if it does.
@@ -261,11 +184,6 @@ impl State {
     /// Whether any dead letter is unconfirmed.
     pub(crate) fn has_dead_letters(&self) -> bool {
         self.dead_letters.as_ref().is_some_and(|dead_letters| !dead_letters.open.is_empty())
-    }
-
-    /// Counts a stored dead letter, even if its message has been removed since.
-    pub(crate) fn count_dead_letter(&mut self) {
-        self.dead_letters.get_or_insert_default().stored += 1;
     }
 
     #[inline]
@@ -308,28 +226,11 @@ impl State {
         is_meant.then_some(alias)
     }
 
-    pub(crate) fn replay(&mut self, change: &ReplayChange) {
-        for job in &change.jobs {
-            // After damage to the log, the ack of an earlier replay may be missing.
-            self.remove(job.message.sequence);
-            self.parked.insert(job.message.sequence);
-        }
-        self.dead_letters.get_or_insert_default().replays.apply(change);
-    }
-
     /// Takes over the replays from before a reset or a restore. Their jobs wait for a first delivery again.
     pub(crate) fn adopt_replays(&mut self, replays: Replays) {
         if !replays.is_unused() {
             self.parked.extend(replays.jobs().keys().copied());
             self.dead_letters.get_or_insert_default().replays = replays;
-        }
-    }
-
-    /// Drops an acknowledged message if it is a replayed job.
-    #[inline]
-    pub(crate) fn release_replayed(&mut self, sequence: u64) {
-        if let Some(log) = self.dead_letters.as_mut().filter(|_| is_alias(sequence)) {
-            log.replays.remove(sequence);
         }
     }
 
@@ -391,6 +292,12 @@ impl State {
                 || self.unapplied.contains(&sequence))
     }
 
+    /// The memory of its sets of sequences.
+    #[inline]
+    pub(crate) fn set_bytes(&self) -> usize {
+        self.parked.bytes() + self.passed.as_ref().map_or(0, |passed| passed.taken.bytes())
+    }
+
     /// Whether the state refers to any message.
     pub(crate) fn is_holding(&self) -> bool {
         let Self { pending, exhausted, parked, unapplied, initial, .. } = self;
@@ -428,17 +335,6 @@ impl State {
         sequence <= self.delivered.stream || self.is_initial(sequence)
     }
 
-    /// The message left the stream.
-    pub(crate) fn remove(&mut self, sequence: u64) -> Option<Pending> {
-        self.unapplied.remove(&sequence);
-        self.exhausted.remove(sequence);
-        self.parked.remove(sequence);
-        if let Some(initial) = &mut self.initial {
-            initial.sequences.remove(sequence);
-        }
-        self.finish(sequence)
-    }
-
     /// All messages up to this one left the stream. The cost does not depend on the later ones.
     pub(crate) fn purge(&mut self, up_to: u64) {
         let Self { pending, exhausted, parked, unapplied, dead_letters, .. } = self;
@@ -447,6 +343,7 @@ impl State {
         exhausted.remove_up_to(up_to);
         parked.remove_up_to(up_to);
         unapplied.extract_if(..=up_to, |_| true).for_each(drop);
+        self.passed.iter_mut().for_each(|passed| passed.taken.remove_up_to(up_to));
         if let Some(dead_letters) = dead_letters {
             dead_letters.open.extract_if(..=up_to, |_, _| true).for_each(drop);
         }
@@ -458,13 +355,17 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::consumer::state::job::{Await, Event};
 
     const AT: Timestamp = Timestamp(5);
 
     fn delivered(sequences: &[u64]) -> State {
         let mut state = State::starting_at(1, None);
         for (index, sequence) in sequences.iter().enumerate() {
-            state.deliver(*sequence, index as u64 + 1, AT, Await::Ack(Holder::UNKNOWN));
+            state.apply(
+                *sequence,
+                &Event::Deliver { position: index as u64 + 1, at: AT, awaits: Await::Ack(Holder::UNKNOWN) },
+            );
         }
         state
     }
@@ -479,33 +380,33 @@ mod tests {
     #[test]
     fn floor_stops_below_the_first_pending_message() {
         let mut state = delivered(&[2, 5, 9]);
-        state.finish(5);
+        state.apply(5, &Event::Ack);
         assert_eq!(state.floor(), Position { consumer: 0, stream: 1 });
-        state.finish(2);
+        state.apply(2, &Event::Ack);
         assert_eq!(state.floor(), Position { consumer: 2, stream: 8 });
-        state.finish(9);
+        state.apply(9, &Event::Ack);
         assert_eq!(state.floor(), Position { consumer: 3, stream: 9 });
     }
 
     #[test]
     fn a_repeated_delivery_command_changes_nothing() {
         let mut state = delivered(&[1, 2]);
-        state.finish(1);
+        state.apply(1, &Event::Ack);
         let before = state.clone();
-        state.deliver(1, 1, AT, Await::Ack(Holder::UNKNOWN));
-        state.deliver(2, 2, AT, Await::Ack(Holder::UNKNOWN));
+        state.apply(1, &Event::Deliver { position: 1, at: AT, awaits: Await::Ack(Holder::UNKNOWN) });
+        state.apply(2, &Event::Deliver { position: 2, at: AT, awaits: Await::Ack(Holder::UNKNOWN) });
         assert_eq!(state, before);
     }
 
     #[test]
     fn parked_message_holds_the_floor_and_is_delivered_later() {
         let mut state = delivered(&[1]);
-        state.park(2, true);
-        state.deliver(3, 2, AT, Await::Ack(Holder::UNKNOWN));
-        state.finish(1);
-        state.finish(3);
+        state.apply(2, &Event::Park { is_stored: true });
+        state.apply(3, &Event::Deliver { position: 2, at: AT, awaits: Await::Ack(Holder::UNKNOWN) });
+        state.apply(1, &Event::Ack);
+        state.apply(3, &Event::Ack);
         assert_eq!(state.floor().stream, 1);
-        state.deliver(2, 3, AT, Await::Ack(Holder::UNKNOWN));
+        state.apply(2, &Event::Deliver { position: 3, at: AT, awaits: Await::Ack(Holder::UNKNOWN) });
         assert!(state.pending.contains_key(&2) && state.parked.is_empty());
         assert_eq!(state.delivered, Position { consumer: 3, stream: 3 });
     }
@@ -513,17 +414,19 @@ mod tests {
     #[test]
     fn given_up_messages_stay_pending_until_their_letter_is_stored_once() {
         let mut state = delivered(&[1, 2, 3]);
-        assert!(state.give_up(2, Cause::MaxDeliver) && !state.give_up(2, Cause::Terminated("x".into())));
-        assert!(!state.give_up(4, Cause::MaxDeliver));
-        assert!(state.give_up(3, Cause::MaxDeliver));
+        assert!(
+            state.apply(2, &Event::GiveUp(Cause::MaxDeliver)).is_some()
+                && state.apply(2, &Event::GiveUp(Cause::Terminated("x".into()))).is_none()
+        );
+        assert!(state.apply(4, &Event::GiveUp(Cause::MaxDeliver)).is_none());
+        assert!(state.apply(3, &Event::GiveUp(Cause::MaxDeliver)).is_some());
         assert_eq!((state.given_up(2), state.pending.len()), (Some(&Cause::MaxDeliver), 3));
-        state.finish(2);
-        state.count_dead_letter();
-        state.finish(3);
+        state.apply(2, &Event::Ack);
+        state.apply(3, &Event::DeadLetter);
         let stored = |state: &State| state.dead_letters.as_ref().map(|dead_letters| dead_letters.stored);
         assert_eq!((stored(&state), state.has_dead_letters(), state.floor().stream), (Some(1), false, 0));
         let mut state = delivered(&[1]);
-        state.give_up(1, Cause::MaxDeliver);
+        state.apply(1, &Event::GiveUp(Cause::MaxDeliver));
         state.purge(1);
         assert!(!state.has_dead_letters());
     }
@@ -531,11 +434,11 @@ mod tests {
     #[test]
     fn exhausted_messages_are_remembered_until_they_are_removed() {
         let mut state = delivered(&[1, 2]);
-        state.redeliver(1, 3, AT, 2, Holder::UNKNOWN);
+        state.apply(1, &Event::Redeliver { position: 3, at: AT, count: 2, holder: Holder::UNKNOWN });
         assert_eq!(state.num_redelivered(2), 1);
-        assert!(state.exhaust(1).is_some());
+        assert!(state.apply(1, &Event::Exhaust).is_some());
         assert_eq!((state.redelivered, state.num_redelivered(1), state.floor().stream), (0, 1, 1));
-        state.remove(1);
+        state.apply(1, &Event::Remove);
         assert_eq!(state.num_redelivered(2), 0);
     }
 }

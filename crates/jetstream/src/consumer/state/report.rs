@@ -8,7 +8,8 @@ use store::Timestamp;
 
 use super::command::Operation;
 use super::floor::AckFloor;
-use super::progress::{Cause, Pending, Position, State};
+use super::job::{Change, JobState};
+use super::progress::{Cause, Position, State};
 use crate::clock::api_time;
 use crate::consumer::context::RemoveReason;
 
@@ -71,21 +72,13 @@ impl Report {
         (self.skipped, self.purged_floor) = (0, 0);
     }
 
-    /// Takes a removed message out of the state, lets the floor follow, and returns its entry if it was pending.
-    pub(crate) fn remove_from(
-        &mut self,
-        state: &mut State,
-        sequence: u64,
-        reason: RemoveReason,
-    ) -> Option<Pending> {
+    /// Lets the floor follow the removal of a message.
+    pub(crate) fn follow_removal(&mut self, state: &State, change: Change, reason: RemoveReason) {
         // An exhausted message has held the floor back, too.
         let is_purged = matches!(reason, RemoveReason::Purged | RemoveReason::SubjectPurged);
-        let frees_floor = is_purged && state.exhausted.contains_key(&sequence);
-        let pending = state.remove(sequence);
-        if frees_floor || pending.is_some() {
-            self.floor.finished(state, sequence);
+        if change.from.is_pending() || is_purged && change.from == JobState::Exhausted {
+            self.floor.finished(state, change.job);
         }
-        pending
     }
 
     /// `delivered` and `ack_floor` of consumer info.

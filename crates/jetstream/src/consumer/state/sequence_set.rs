@@ -1,10 +1,12 @@
 //! A compressed set of sequences, which can have as many members as a stream has subjects.
 //!
 //! It is divided into chunks of 65,536 sequences. A chunk lists its members, or has a bit for each sequence if that is
-//! smaller. Clones share a chunk until one of them changes it.
+//! smaller. A [compacted](SequenceSet::compacted) set may instead list runs of members. Clones share a chunk until one of them changes it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use codec::{Put, Reader};
 
 pub(super) const CHUNK_BITS: u32 = u16::BITS;
 /// The size of a chunk's bitmap.
@@ -14,18 +16,45 @@ const LISTED_MAX: usize = BITMAP_BYTES / size_of::<u16>();
 /// A chunk's entry in the map, and its header.
 const CHUNK_OVERHEAD_BYTES: u64 = 96;
 
+/// The usual size of an encoded run.
+const RUN_BYTES: u64 = 4;
+
 /// The members of one chunk, as offsets from its start.
 #[derive(Debug, Clone)]
 enum Chunk {
     List(Vec<u16>),
-    Bitmap { words: Box<[u64]>, len: usize },
+    Bitmap {
+        words: Box<[u64]>,
+        len: usize,
+    },
+    /// The first and last member of each run.
+    Runs(Vec<(u16, u16)>),
 }
 
 impl Chunk {
+    /// The smallest form of these runs.
+    fn of_runs(mut runs: Vec<(u16, u16)>) -> Self {
+        let len = runs.iter().map(|(first, last)| usize::from(last - first) + 1).sum::<usize>();
+        if 2 * runs.len() < len.min(LISTED_MAX) {
+            runs.shrink_to_fit();
+            return Self::Runs(runs);
+        }
+        let runs = Self::Runs(runs);
+        if len <= LISTED_MAX {
+            let mut list = Vec::with_capacity(len);
+            list.extend(runs.members(0, u16::MAX));
+            return Self::List(list);
+        }
+        let mut words = vec![0u64; BITMAP_BYTES / size_of::<u64>()].into_boxed_slice();
+        runs.words(0, u16::MAX).for_each(|(start, bits)| words[usize::from(start / 64)] |= bits);
+        Self::Bitmap { words, len }
+    }
+
     fn bytes(&self) -> u64 {
         let members = match self {
             Self::List(list) => list.capacity() * size_of::<u16>(),
             Self::Bitmap { .. } => BITMAP_BYTES,
+            Self::Runs(runs) => runs.capacity() * size_of::<(u16, u16)>(),
         };
         members as u64 + CHUNK_OVERHEAD_BYTES
     }
@@ -36,18 +65,26 @@ impl Chunk {
         &list[list.partition_point(|own| *own < first)..list.partition_point(|own| *own <= last)]
     }
 
-    /// The words of the bitmap, cut to the bounds, each with the offset of its lowest bit; empty for a list.
+    /// The members within the bounds as words of a bitmap, each with the offset of its lowest bit; empty for a list.
     fn words(&self, first: u16, last: u16) -> impl Iterator<Item = (u16, u64)> {
-        let words = match self {
-            Self::Bitmap { words, .. } => &words[usize::from(first / 64)..=usize::from(last / 64)],
-            Self::List(_) => &[],
+        let (words, runs): (&[u64], &[(u16, u16)]) = match self {
+            Self::Bitmap { words, .. } => (&words[usize::from(first / 64)..=usize::from(last / 64)], &[]),
+            Self::Runs(runs) => (&[], &runs[runs.partition_point(|run| run.1 < first)..]),
+            Self::List(_) => (&[], &[]),
         };
-        words.iter().zip(first / 64..).map(move |(word, at)| {
+        let cut = |at: u16, word: u64, first: u16, last: u16| {
             let start = at * 64;
-            let mask =
-                (u64::MAX << first.saturating_sub(start)) & (u64::MAX >> (start + 63).saturating_sub(last));
-            (start, word & mask)
-        })
+            (
+                start,
+                word & (u64::MAX << first.saturating_sub(start))
+                    & (u64::MAX >> (start + 63).saturating_sub(last)),
+            )
+        };
+        let runs = runs.iter().take_while(move |run| run.0 <= last).flat_map(move |run| {
+            let (first, last) = (run.0.max(first), run.1.min(last));
+            (first / 64..=last / 64).map(move |at| cut(at, u64::MAX, first, last))
+        });
+        words.iter().zip(first / 64..).map(move |(word, at)| cut(at, *word, first, last)).chain(runs)
     }
 
     fn members(&self, first: u16, last: u16) -> impl Iterator<Item = u16> {
@@ -69,6 +106,20 @@ impl Chunk {
     /// Adds an offset that is no member, or removes one that is.
     fn toggle(&mut self, offset: u16) {
         match self {
+            Self::Runs(runs) => {
+                let at = runs.partition_point(|run| run.1 < offset);
+                match runs.get(at).copied().filter(|run| run.0 <= offset) {
+                    Some((first, last)) => {
+                        let before = (first < offset).then(|| (first, offset - 1));
+                        let after = (offset < last).then(|| (offset + 1, last));
+                        runs.splice(at..=at, before.into_iter().chain(after));
+                    }
+                    None => runs.insert(at, (offset, offset)),
+                }
+                if runs.is_empty() || 2 * runs.len() >= LISTED_MAX {
+                    *self = Self::of_runs(std::mem::take(runs));
+                }
+            }
             Self::List(list) => match list.binary_search(&offset) {
                 Ok(at) => _ = list.remove(at),
                 Err(at) if list.len() < LISTED_MAX => list.insert(at, offset),
@@ -123,6 +174,8 @@ pub(crate) struct SequenceSet {
     floor: u64,
     len: usize,
     bytes: u64,
+    /// The most runs that it can have.
+    runs_max: u64,
 }
 
 impl PartialEq for SequenceSet {
@@ -140,6 +193,79 @@ impl SequenceSet {
 
     pub(crate) fn size(&self) -> Size {
         Size::new(self.bytes, self.len as u64, self.chunks.len() as u64)
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Its size if it is encoded as runs.
+    pub(crate) fn size_in_runs(&self) -> Size {
+        let size = self.size();
+        Size { encoded: size.encoded.min(RUN_BYTES * (self.runs_max + self.chunks.len() as u64)), ..size }
+    }
+
+    /// The same set, with runs in the chunks where those are smaller.
+    pub(crate) fn compacted(&self) -> Self {
+        Self::of_runs(self.runs())
+    }
+
+    /// The first and last member of each run.
+    fn runs(&self) -> Vec<(u64, u64)> {
+        let mut runs = Vec::<(u64, u64)>::new();
+        for (number, mut bits) in self.words() {
+            while bits != 0 {
+                let first = number * 64 + u64::from(bits.trailing_zeros());
+                let last = first + u64::from((bits >> bits.trailing_zeros()).trailing_ones()) - 1;
+                bits &= u64::MAX << (last % 64) << 1;
+                match runs.last_mut() {
+                    Some(run) if run.1 + 1 == first => run.1 = last,
+                    _ => runs.push((first, last)),
+                }
+            }
+        }
+        runs
+    }
+
+    fn of_runs(runs: Vec<(u64, u64)>) -> Self {
+        let mut set = Self { runs_max: runs.len() as u64, ..Self::default() };
+        let mut chunks = BTreeMap::<u64, Vec<(u16, u16)>>::new();
+        for (first, last) in runs {
+            set.len += (last - first + 1) as usize;
+            for key in first >> CHUNK_BITS..=last >> CHUNK_BITS {
+                let start = key << CHUNK_BITS;
+                let run = (first.max(start) as u16, last.min(start + u64::from(u16::MAX)) as u16);
+                chunks.entry(key).or_default().push(run);
+            }
+        }
+        set.chunks = chunks.into_iter().map(|(key, runs)| (key, Arc::new(Chunk::of_runs(runs)))).collect();
+        set.bytes = set.chunks.values().map(|chunk| chunk.bytes()).sum();
+        set
+    }
+
+    /// Writes the number of runs, and for each twice its distance from the one before. If that is odd, the number of its
+    /// further members follows.
+    pub(super) fn encode_runs(&self, out: &mut Vec<u8>) {
+        let (runs, mut previous) = (self.runs(), 0);
+        out.put_varint(runs.len() as u64);
+        for (first, last) in runs {
+            out.put_varint((first - std::mem::replace(&mut previous, last)) << 1 | u64::from(last > first));
+            if last > first {
+                out.put_varint(last - first);
+            }
+        }
+    }
+
+    pub(super) fn decode_runs(reader: &mut Reader<'_>) -> Option<Self> {
+        let mut last = 0u64;
+        let runs = (0..reader.count(1).ok()?).map(|_| {
+            let head = reader.varint().ok().filter(|head| *head > 1)?;
+            let further = if head & 1 == 1 { reader.varint_u32().ok()? } else { 0 };
+            let first = last.checked_add(head >> 1)?;
+            last = first.checked_add(further.into())?;
+            Some((first, last))
+        });
+        runs.collect::<Option<_>>().map(Self::of_runs)
     }
 
     pub(crate) fn first(&self) -> Option<u64> {
@@ -206,6 +332,7 @@ impl SequenceSet {
     }
 
     fn toggle(&mut self, sequence: u64) {
+        self.runs_max += 1;
         let key = sequence >> CHUNK_BITS;
         let shared = self.chunks.entry(key).or_insert_with(|| {
             self.bytes += CHUNK_OVERHEAD_BYTES;
@@ -299,5 +426,31 @@ mod tests {
         }
         // Two million keys with a history of five.
         assert!(Size::at_most(2_000_000, 10_000_000).memory < 1_300_000);
+    }
+
+    #[test]
+    fn runs_keep_the_members_and_take_the_space_of_the_gaps() {
+        for (step, bytes_max) in [(2, 30_000), (20, 30_000), (5_000, 1_000)] {
+            let mut plain = SequenceSet::default();
+            (7..200_000).filter(|own| own % step != 0).for_each(|own| plain.insert(own));
+            let mut compact = plain.compacted();
+            assert!(compact.bytes() < bytes_max, "{}", compact.bytes());
+            for set in [&mut plain, &mut compact] {
+                set.remove_up_to(100);
+                (65_000..80_000).step_by(3).chain([101, 199_999]).for_each(|own| _ = set.remove(own));
+                [150_000, 300_000].into_iter().for_each(|own| set.insert(own));
+            }
+            let mut encoded = Vec::new();
+            compact.encode_runs(&mut encoded);
+            assert!(encoded.len() as u64 <= compact.size_in_runs().encoded);
+            let decoded = SequenceSet::decode_runs(&mut Reader::new(&encoded)).unwrap();
+            for set in [compact, decoded] {
+                assert!(
+                    set == plain
+                        && set.len() == plain.len()
+                        && set.count_after(70_001) == plain.count_after(70_001)
+                );
+            }
+        }
     }
 }

@@ -40,7 +40,24 @@ impl Extend<u64> for Sequences {
     }
 }
 
+impl FromIterator<u64> for Sequences {
+    fn from_iter<T: IntoIterator<Item = u64>>(sequences: T) -> Self {
+        let mut all = Self::default();
+        all.extend(sequences);
+        all
+    }
+}
+
 impl Sequences {
+    /// Its memory on the heap.
+    #[inline]
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::List(list) => list.capacity() * size_of::<u64>(),
+            Self::Compressed(set) => set.bytes() as usize,
+        }
+    }
+
     #[inline]
     pub(crate) fn len(&self) -> usize {
         match self {

@@ -8,7 +8,6 @@ use store::Timestamp;
 use store::stream::Filter;
 
 use crate::consumer::context::Context;
-use crate::waiting::{KEYED_BYTES, PARKED_BYTES};
 
 /// The percentage at which every acknowledgement is sampled.
 pub(crate) const SAMPLE_ALL: u8 = 100;
@@ -95,14 +94,6 @@ impl Settings {
     /// The most messages that may wait for their ordering key. A new leader reads a header from the message itself.
     pub(crate) fn held_back_max(&self) -> usize {
         if self.orders_by_header() { KEYS_MAX } else { usize::MAX }
-    }
-
-    /// The memory that a leader needs for so many parked messages, and for the keys of those and the pending ones.
-    #[inline]
-    pub(crate) fn key_bytes(&self, pending: usize, parked: usize) -> usize {
-        // A fairness key has two queues, a place in the order of turns, and a name.
-        let per_key = KEYED_BYTES * (usize::from(self.limits_keys()) + 3 * usize::from(self.is_fair()));
-        (pending + parked.min(KEYS_MAX)) * per_key + parked.saturating_sub(KEYS_MAX) * PARKED_BYTES
     }
 
     pub(crate) fn ordering(&self) -> &OrderingKey {

@@ -1,11 +1,13 @@
 //! Changes of a consumer's configuration, which include pausing it.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use api::jetstream::consumer::ConsumerConfig;
+use api::jetstream::consumer::{AckPolicy, ConsumerConfig};
 use store::stream::{Error as StoreError, Filter, Matches, Meter, StreamStore};
 
+use super::passed::Advance;
 use super::progress::State;
 use super::sequence_set::SequenceSet;
 use super::sequences::Sequences;
@@ -17,40 +19,95 @@ use super::settings::filter_of;
 pub struct Update {
     config: Arc<ConsumerConfig>,
     refilter: Option<Refilter>,
-    widening: Option<Widening>,
+    sweep: Option<Sweep>,
 }
 
-/// Finds the messages among a fair consumer's waiting jobs that only its new filter matches. Its position is already
-/// behind them, although a consumer in stream order would still reach them.
+/// Finds the passed messages that the new filter adds or drops.
 #[derive(Debug)]
-struct Widening {
+struct Sweep {
     old: Filter,
     new: Filter,
-    unsearched: RangeInclusive<u64>,
-    found: Sequences,
+    /// The patterns that only one of the filters has, each with the sequences that are left.
+    searches: Vec<(Filter, RangeInclusive<u64>)>,
+    /// The messages of [`Passed::taken`](super::passed::Passed::taken) that may have left the stream.
+    unchecked: Sequences,
+    parked: Sequences,
+    taken: Sequences,
+    reach: u64,
+    added: Sequences,
+    dropped: Sequences,
 }
 
-impl Widening {
+impl Sweep {
     /// The most messages of one search.
     const SEARCH_MAX: u64 = 512;
 
+    fn new(present: &ConsumerConfig, state: &State, config: &ConsumerConfig) -> Option<Self> {
+        let (last, first_parked) = (state.delivered.stream, state.parked.first());
+        let (reach, taken) = match &state.passed {
+            Some(passed) if config.ack_policy == AckPolicy::Explicit => (passed.reach, passed.taken.clone()),
+            // The rule of logs from before cluster version 7, which only adds jobs.
+            None if !present.fairness_key.is_empty() => (first_parked? - 1, Sequences::default()),
+            _ => return None,
+        };
+        let added = only_in(config, present).map(|filter| (filter, reach + 1..=last));
+        let first = first_parked.unwrap_or(u64::MAX).min(reach + 1);
+        let dropped =
+            only_in(present, config).filter(|_| state.passed.is_some()).map(|filter| (filter, first..=last));
+        Some(Self {
+            old: filter_of(present),
+            new: filter_of(config),
+            searches: added.into_iter().chain(dropped).collect(),
+            unchecked: taken.clone(),
+            parked: state.parked.clone(),
+            taken,
+            reach,
+            added: Sequences::default(),
+            dropped: Sequences::default(),
+        })
+    }
+
+    /// Returns true when nothing is left.
     fn step(&mut self, store: &dyn StreamStore) -> Result<bool, StoreError> {
-        while !self.unsearched.is_empty() {
-            let (max, last) = (Self::SEARCH_MAX.min(store.meter().room_for_items()), *self.unsearched.end());
-            let Matches { sequences, next } =
-                store.search(&self.new, self.unsearched.clone(), max as usize)?;
+        if let Some(sequence) = self.unchecked.first() {
+            if store.subject_of(sequence)?.is_none() {
+                self.taken.remove(sequence);
+            }
+            self.unchecked.remove(sequence);
+            store.meter().spend(Meter::ITEM);
+        } else if let Some((filter, range)) = self.searches.last_mut().filter(|(_, range)| !range.is_empty())
+        {
+            let (max, last) = (Self::SEARCH_MAX.min(store.meter().room_for_items()), *range.end());
+            let Matches { sequences, next } = store.search(filter, range.clone(), max as usize)?;
+            *range = next.unwrap_or(last + 1)..=last;
             for sequence in sequences {
-                if store.subject_of(sequence)?.is_some_and(|subject| !self.old.matches(&subject)) {
-                    self.found.insert(sequence);
-                }
+                store.subject_of(sequence)?.inspect(|subject| self.examine(sequence, subject));
             }
-            self.unsearched = next.unwrap_or(last + 1)..=last;
             store.meter().spend(max * Meter::ITEM);
-            if store.is_step_spent() {
-                break;
-            }
+        } else {
+            self.searches.pop();
         }
-        Ok(self.unsearched.is_empty())
+        Ok(self.searches.is_empty() && self.unchecked.is_empty())
+    }
+
+    fn examine(&mut self, job: u64, subject: &[u8]) {
+        match (self.old.matches(subject), self.new.matches(subject)) {
+            (false, true) if job > self.reach && !self.taken.contains(job) => _ = self.added.insert(job),
+            (true, false) if self.parked.contains(job) => _ = self.dropped.insert(job),
+            (true, false) if job > self.reach => _ = self.taken.insert(job),
+            _ => {}
+        }
+    }
+}
+
+/// A filter for at least the messages that `one` matches and `other` does not. `None` if there are none.
+fn only_in(one: &ConsumerConfig, other: &ConsumerConfig) -> Option<Filter> {
+    let others = BTreeSet::from_iter(other.filters());
+    let own = Vec::from_iter(one.filters().iter().filter(|pattern| !others.contains(pattern)));
+    match (filter_of(one), filter_of(other)) {
+        (_, Filter::All) => None,
+        (Filter::All, _) => Some(Filter::All),
+        _ => (!own.is_empty()).then(|| Filter::Any(own.into_iter().collect())),
     }
 }
 
@@ -63,30 +120,32 @@ struct Refilter {
 }
 
 impl Update {
-    pub(crate) fn new(present: &ConsumerConfig, state: &State, config: Arc<ConsumerConfig>) -> Self {
+    /// `listed` is the state that has the initial values.
+    pub(crate) fn new(
+        present: &ConsumerConfig,
+        committed: &State,
+        listed: &State,
+        config: Arc<ConsumerConfig>,
+    ) -> Self {
         let has_new_filter = present.filters() != config.filters();
-        let first_waiting =
-            state.parked.first().filter(|_| has_new_filter && !present.fairness_key.is_empty());
-        let widening = first_waiting.map(|first| Widening {
-            old: filter_of(present),
-            new: filter_of(&config),
-            unsearched: first..=state.delivered.stream,
-            found: Sequences::default(),
-        });
-        let initial = state.initial.as_ref().filter(|_| has_new_filter);
+        let sweep = has_new_filter.then(|| Sweep::new(present, committed, &config)).flatten();
+        let initial = listed.initial.as_ref().filter(|_| has_new_filter);
         let refilter = initial.map(|initial| Refilter {
             filter: filter_of(&config),
             kept: initial.sequences.clone(),
             checked_up_to: 0,
         });
-        Self { config, refilter, widening }
+        Self { config, refilter, sweep }
     }
 
     /// Checks messages until the meter is spent. Returns true when none is left.
     pub fn step(&mut self, store: &dyn StreamStore) -> Result<bool, StoreError> {
-        // A fair consumer has no initial values.
-        if let Some(widening) = &mut self.widening {
-            return widening.step(store);
+        while let Some(sweep) = &mut self.sweep
+            && !sweep.step(store)?
+        {
+            if store.is_step_spent() {
+                return Ok(false);
+            }
         }
         let Some(Refilter { filter, kept, checked_up_to }) = &mut self.refilter else { return Ok(true) };
         loop {
@@ -106,23 +165,35 @@ impl Update {
         &self.config
     }
 
-    /// Whether [`Self::refilter`] may park messages.
     pub(crate) fn adds_jobs(&self) -> bool {
-        self.widening.as_ref().is_some_and(|own| !own.found.is_empty())
+        self.sweep.as_ref().is_some_and(|own| !own.added.is_empty())
     }
 
-    /// Drops the initial values that the new filter excludes, and parks the passed messages that it adds.
-    pub(crate) fn refilter(&self, state: &mut State) {
-        if let Some(Widening { found, .. }) = &self.widening {
-            // An earlier filter may have matched them too.
-            let is_new = |own: &u64| !state.pending.contains_key(own) && !state.exhausted.contains_key(own);
-            state.parked.extend(found.range(0..=u64::MAX).filter(is_new));
+    /// Leaves the jobs to another consumer of the work queue that has delivered them.
+    pub(crate) fn exclude_taken(&mut self, other: &State) {
+        if let (Some(sweep), Some(passed)) = (&mut self.sweep, &other.passed) {
+            sweep.taken.extend(passed.taken.iter().filter(|job| sweep.added.remove(*job)));
         }
+    }
+
+    /// Makes the initial values and the parked jobs those of the new filter. Returns true if it has changed the latter.
+    pub(crate) fn refilter(&self, state: &mut State) -> bool {
         if let (Some(initial), Some(refilter)) = (&mut state.initial, &self.refilter) {
             // The working state may have delivered some of them.
             let done = initial.sequences.first().map_or(u64::MAX, |first| first - 1);
             initial.sequences.clone_from(&refilter.kept);
             initial.sequences.remove_up_to(done);
         }
+        let Some(Sweep { added, dropped, taken, .. }) = &self.sweep else { return false };
+        dropped.iter().for_each(|job| _ = state.parked.remove(job));
+        let is_new = |job: &u64| !state.pending.contains_key(job) && !state.exhausted.contains_key(job);
+        state.parked.extend(added.iter().filter(is_new));
+        if let Some(passed) = &mut state.passed {
+            passed.taken.clone_from(taken);
+            if !dropped.is_empty() && passed.advance == Advance::Always {
+                passed.advance = Advance::WhenDrained;
+            }
+        }
+        !added.is_empty() || !dropped.is_empty()
     }
 }

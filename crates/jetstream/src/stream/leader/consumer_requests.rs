@@ -145,7 +145,7 @@ fn update(
         }
         _ => Command::UpdateConsumer { id, time: ctx.now(), config: &encoded },
     };
-    ctx.call_consumer(id, |consumer, _| consumer.on_leader(|leader| leader.announce(&config)));
+    ctx.call_consumer(id, |consumer, ctx| consumer.on_leader(|leader| leader.announce(ctx, &config)));
     proposer.propose_consumer_change(ctx, &command, Some(token));
     Ok(Creation::Proposed)
 }

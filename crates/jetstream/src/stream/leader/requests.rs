@@ -306,6 +306,20 @@ impl Leader {
             }
             self.proposer.pending.skip_to(purge.seq - 1);
         }
+        // A purge that keeps the newest messages keeps the replayed jobs too.
+        if purge.keep == 0 {
+            let is_purged = |sequence: u64, subject: &[u8]| {
+                (purge.seq == 0 || sequence < purge.seq)
+                    && (filter.is_empty() || subject::matches(subject, filter))
+            };
+            let holders = ctx.state.consumers.iter_with_ids().filter(|(_, own)| own.replayed_jobs() > 0);
+            for id in Vec::from_iter(holders.map(|(id, _)| id)) {
+                ctx.call_consumer(id, |consumer, ctx| {
+                    consumer.on_leader(|leader| leader.purge_replayed(ctx, is_purged))
+                });
+                self.proposer.propose_consumer_states(ctx);
+            }
+        }
         let command = Command::Purge { filter, below: purge.seq, keep: purge.keep };
         self.proposer.propose(ctx, &command, PendingCommand::Removal(Some(token)));
         Ok(None)

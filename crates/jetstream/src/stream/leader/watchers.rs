@@ -73,11 +73,10 @@ impl Watchers {
             true => ctx.state.store.state().first_sequence.max(1),
             false => first_or_next(ctx, &listing),
         };
-        let (size, is_long) = (listing.found().size(), listing.is_long(ctx.limits()));
+        let size = is_complete.then(|| InitialList::size(ctx.limits(), &listing.found().compacted()));
+        let is_long = listing.is_long(ctx.limits());
         ctx.keep_last_values(listing);
-        if !is_complete {
-            return Ok(None);
-        }
+        let Some(size) = size else { return Ok(None) };
         let (stream, is_alone) =
             (ctx.state.config(), !ctx.state.facts.replicated && ctx.state.replicas() == 1);
         let (plan, list) = match is_long && is_alone && is_ordered(config, stream.retention) {

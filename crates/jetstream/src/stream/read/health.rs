@@ -27,15 +27,12 @@ pub(super) fn of_consumer(
     let [removed_unread, exhausted, dead_lettered, terminated] = Loss::ALL
         .map(|loss| unlogged.loss(id, loss).or_else(|| ctx.state.notes.loss(id, loss)).unwrap_or_default());
     ctx.call_consumer(id, |consumer, ctx| {
-        let (mut health, waits) = consumer.on_leader(|leader| leader.health(ctx, info));
+        let (mut health, facts) = consumer.on_leader(|leader| leader.health(ctx, info));
         if let Some(jobs) = health.jobs.as_mut().filter(|_| is_detailed) {
             consumer.on_leader(|leader| leader.add_details(jobs));
         }
         let health = ConsumerHealth { removed_unread, exhausted, dead_lettered, terminated, ..health };
-        ConsumerHealth {
-            problems: problems::of_consumer(info, &health, consumer.facts(ctx, waits)),
-            ..health
-        }
+        ConsumerHealth { problems: problems::of_consumer(info, &health, &facts), ..health }
     })
 }
 

@@ -130,6 +130,7 @@ impl ReplicatedState {
     ) -> Result<Outcome, StoreError> {
         let (consumers, mut ctx) = self.consumers_mut(env);
         if let Some(consumer) = consumers.delete(&mut ctx, id) {
+            consumers.bequeath(&mut ctx, &consumer)?;
             self.remove_unneeded(env, consumer.filter().clone(), from, Some(id))?;
         }
         self.release_consumer(env, id)?;

@@ -13,7 +13,7 @@ use bytes::BytesMut;
 use hashbrown::HashMap;
 use store::Timestamp;
 use store::stream::work::{self, Work};
-use store::stream::{ColdRead, Filter, Removed};
+use store::stream::{ColdRead, Error as StoreError, Filter, Removed};
 use subject::{Sublist, Visitor};
 
 use crate::command::{encode_consumer, encode_queue_consumer};
@@ -309,7 +309,11 @@ impl Consumers {
     }
 
     /// Gives a consumer a new configuration and updates the indexes. Returns its previous filter.
-    pub(crate) fn update(&mut self, ctx: &mut Context<'_>, id: u64, update: Update) -> Option<Filter> {
+    pub(crate) fn update(&mut self, ctx: &mut Context<'_>, id: u64, mut update: Update) -> Option<Filter> {
+        if ctx.facts.config.retention == Retention::WorkQueue && update.adds_jobs() {
+            let others = self.iter_with_ids().filter(|(other, _)| *other != id);
+            others.for_each(|(_, other)| update.exclude_taken(other.committed().state()));
+        }
         let indexed = |consumer: &Consumer| (consumer.filter().clone(), pushed(id, consumer));
         let (before, pushed_before) = self.get(id).map(indexed)?;
         self.call(ctx, id, |consumer, ctx| {
@@ -334,6 +338,22 @@ impl Consumers {
             self.pushing.extend(pushed);
         }
         Some(before)
+    }
+
+    /// Gives the delivered and unfinished jobs of a work queue's deleted consumer to the one whose filter they have moved to.
+    pub(crate) fn bequeath(&mut self, ctx: &mut Context<'_>, deleted: &Consumer) -> Result<(), StoreError> {
+        let state = deleted.committed().state();
+        let Some(passed) =
+            state.passed.as_ref().filter(|_| ctx.facts.config.retention == Retention::WorkQueue)
+        else {
+            return Ok(());
+        };
+        for job in passed.taken.iter().filter(|job| state.needs(*job, false)) {
+            for id in ctx.store.subject_of(job)?.map(|subject| self.wanting(&subject)).unwrap_or_default() {
+                self.call(ctx, id, |consumer, _| consumer.reclaim(job));
+            }
+        }
+        Ok(())
     }
 
     fn wants(&self, id: u64, subject: &[u8]) -> bool {

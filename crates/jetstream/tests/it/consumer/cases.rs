@@ -248,8 +248,8 @@ fn states_survive_a_round_trip_and_damage_is_detected() {
     longer.push(0);
     assert!(matches!(Consumer::restore(&longer), Err(StateError::Damaged { .. })));
     let mut newer = state;
-    newer[0] = 5;
-    assert!(matches!(Consumer::restore(&newer), Err(StateError::Version { found: 5 })));
+    newer[0] = 6;
+    assert!(matches!(Consumer::restore(&newer), Err(StateError::Version { found: 6 })));
 }
 
 fn released_state() -> Vec<u8> {

@@ -3,98 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use api::duration::Nanos;
-use api::jetstream::consumer::{AckPolicy, ConsumerConfig};
-use api::jetstream::stream::Retention;
-use bytes::Bytes;
-use jetstream::consumer::{AckSubject, Consumer, RemoveReason};
+use api::jetstream::consumer::ConsumerConfig;
+use jetstream::consumer::RemoveReason;
 use jetstream::outside::Outside;
 use store::stream::StreamStore;
 
-use crate::consumer::harness::{Entry, Harness, World};
-
-fn fair() -> ConsumerConfig {
-    ConsumerConfig {
-        durable_name: "c".into(),
-        ack_policy: AckPolicy::Explicit,
-        ack_wait: Nanos::from_secs(1000),
-        max_waiting: 512,
-        fairness_key: "tokens:1".into(),
-        ..ConsumerConfig::default()
-    }
-}
-
-fn ordered() -> ConsumerConfig {
-    let ordering_key = "tokens:1".into();
-    ConsumerConfig { fairness_key: String::new(), ordering_key, max_ack_pending_per_subject: 1, ..fair() }
-}
-
-#[derive(Debug, Clone)]
-struct Job {
-    subject: String,
-    sequence: u64,
-    reply: Bytes,
-}
-
-struct Queue(Harness);
-
-impl Queue {
-    fn new(config: &ConsumerConfig, jobs: &[(&str, usize)]) -> Self {
-        let mut queue = Self(Harness::new(1, Retention::WorkQueue, config, Vec::new()));
-        jobs.iter().for_each(|(subject, count)| queue.publish(subject, *count));
-        queue
-    }
-
-    fn apply(&mut self, entry: Entry) {
-        self.0.log.push(entry);
-        self.0.settle();
-    }
-
-    fn publish(&mut self, subject: &str, count: usize) {
-        let entry = self.0.append_entry(subject, b"x");
-        self.0.log.extend(std::iter::repeat_n(entry, count));
-        self.0.settle();
-    }
-
-    fn fetch(&mut self, count: usize) -> Vec<Job> {
-        self.0.pull("in", &format!(r#"{{"batch":{count},"no_wait":true}}"#));
-        self.0.settle();
-        // A pull that a limit holds up would take later jobs.
-        self.0.world.interest.clear();
-        let job = |own: jetstream::effect::Deliver| Job {
-            subject: String::from_utf8_lossy(&own.subject).into_owned(),
-            sequence: AckSubject::parse(&own.reply).unwrap().tokens.unwrap().stream_sequence,
-            reply: own.reply,
-        };
-        let jobs = self.0.deliveries().into_iter().map(job).collect();
-        self.0.with(|consumer, ctx| consumer.info(ctx));
-        jobs
-    }
-
-    fn subjects(&mut self, count: usize) -> String {
-        Vec::from_iter(self.fetch(count).into_iter().map(|job| job.subject)).join(" ")
-    }
-
-    fn answer(&mut self, jobs: &[Job], body: &str) {
-        jobs.iter().for_each(|job| self.0.ack(&job.reply, body.as_bytes(), None));
-        self.0.settle();
-    }
-
-    /// A new leader starts from a checkpoint. Returns the checkpoint's size.
-    fn fail_over(&mut self) -> usize {
-        let state = self.0.replica.state();
-        self.0.replica.consumer = Consumer::restore(&state).unwrap();
-        assert_eq!(self.0.replica.state(), state);
-        self.0.with(|consumer, ctx| consumer.lead(ctx));
-        self.0.advance(Duration::ZERO);
-        self.0.settle();
-        state.len()
-    }
-
-    fn waiting(&mut self) -> u64 {
-        self.0.with(|consumer, ctx| consumer.info(ctx)).num_pending
-    }
-}
+use crate::consumer::harness::{Entry, World};
+use crate::consumer::queue::{Job, Queue, fair, ordered};
 
 #[test]
 fn the_key_with_the_fewest_running_jobs_goes_first_and_equals_take_turns() {
@@ -125,6 +40,30 @@ fn an_ack_that_is_lost_with_the_leader_costs_its_key_no_turn() {
         jobs[0].sequence
     });
     assert!(one_worker.contains(&12), "{one_worker:?}");
+}
+
+#[test]
+fn the_jobs_of_a_closed_connection_cost_no_turns_and_can_still_be_acknowledged() {
+    for (is_closed, expected) in [(true, "a b a b"), (false, "b b b b")] {
+        let mut queue = Queue::new(&fair(), &[("a", 20)]);
+        let lost = queue.fetch(8);
+        if is_closed {
+            queue.disconnect();
+        }
+        queue.publish("b", 20);
+        assert_eq!(queue.subjects(4), expected);
+        queue.answer(&lost, "+ACK");
+        assert_eq!(queue.0.replica.store.state().messages, 32);
+    }
+}
+
+#[test]
+fn one_key_leaves_a_tenth_of_max_ack_pending_to_the_others() {
+    let mut queue = Queue::new(&ConsumerConfig { max_ack_pending: 100, ..fair() }, &[("a", 200)]);
+    assert_eq!(queue.fetch(200).len(), 90);
+    queue.disconnect();
+    queue.publish("b", 20);
+    assert_eq!(queue.subjects(200), ["b"; 9].join(" "));
 }
 
 #[test]

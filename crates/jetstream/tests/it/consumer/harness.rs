@@ -273,6 +273,14 @@ impl Harness {
         more
     }
 
+    /// Proposes a configuration behind the consumer's own changes, and settles.
+    pub(crate) fn update(&mut self, config: ConsumerConfig) {
+        self.with(|consumer, ctx| consumer.on_leader(|leader| leader.announce(ctx, &config)));
+        self.turn();
+        self.log.push(Entry::Update(config.into()));
+        self.settle();
+    }
+
     /// Applies the rest of the log.
     pub(crate) fn apply_all(&mut self) {
         while self.replica.applied < self.log.len() {

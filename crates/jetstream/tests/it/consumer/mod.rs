@@ -4,9 +4,11 @@
 
 mod cases;
 mod fairness;
+mod filter_edits;
 mod handover;
 mod harness;
 mod model;
+mod queue;
 mod replicas;
 mod script;
 mod start;

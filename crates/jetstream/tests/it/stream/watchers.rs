@@ -292,7 +292,7 @@ fn only_a_consumer_that_ends_with_its_leader_keeps_its_list_out_of_checkpoints()
         bench.stream.set(Setting::Replicated(is_replicated));
         let saved = saved_bytes(&bench);
         watch(&mut bench, "c", "s.>", kind).unwrap();
-        assert_eq!(saved_bytes(&bench) > saved + 2_000, is_saved);
+        assert_eq!(saved_bytes(&bench) > saved + 1_000, is_saved);
         // A backup lists no value, and has a restore do that only for a saved list.
         let mut encoded = Vec::new();
         bench.stream.consumers().for_each(|consumer| consumer.encode_working_state(&mut encoded));
@@ -324,12 +324,29 @@ fn a_list_is_charged_on_every_replica_until_it_is_read() {
 fn a_list_on_the_leader_is_charged_until_it_is_read() {
     // The values lie in two chunks of the set, which together are above the free size.
     let mut bench = Bench::with(r#""max_msgs_per_subject":5,"first_seq":62000"#);
-    (0..7_000).chain([0]).for_each(|key| put(&mut bench, key));
+    (0..7_000).flat_map(|key| [key, key]).for_each(|key| put(&mut bench, key));
     bench.settle();
     bench.world.limits.server.turn_work = 1_000 * Meter::ITEM;
     watch(&mut bench, "c", "s.>", ORDERED).unwrap();
-    assert!((14_000..17_000).contains(&charged(&bench.world)), "{}", charged(&bench.world));
+    assert!((11_000..13_000).contains(&charged(&bench.world)), "{}", charged(&bench.world));
     assert_eq!((read_all(&mut bench).len(), charged(&bench.world)), (7_000, 0));
+}
+
+#[test]
+fn a_list_costs_what_differs_from_all_keys() {
+    let [small, large] = [2_000, 20_000].map(|keys| {
+        let mut bench = Bench::with(r#""max_msgs_per_subject":5"#);
+        (0..keys).chain((0..keys).step_by(keys as usize / 100)).for_each(|key| put(&mut bench, key));
+        bench.settle();
+        let saved = saved_bytes(&bench);
+        watch(&mut bench, "c", "s.>", DURABLE).unwrap();
+        let cost = charged(&bench.world) + (saved_bytes(&bench) - saved) as u64;
+        bench.checkpoint();
+        assert_eq!(bench.replayed().view().digest(), bench.stream.view().digest());
+        assert_eq!(read_all(&mut bench).len() as u64, keys);
+        cost
+    });
+    assert!(small > 0 && large < small * 3 / 2, "{small} and {large} bytes");
 }
 
 #[test]
@@ -338,7 +355,7 @@ fn a_list_that_does_not_fit_is_refused_before_it_is_proposed() {
     bench.world.limits.server.waiting_bytes_max = 100_000;
     let served =
         (0..10).take_while(|number| watch(&mut bench, &format!("w{number}"), "s.>", DURABLE).is_ok());
-    assert_eq!(served.count(), 2);
+    assert_eq!(served.count(), 3);
     let entries = bench.log.len();
     let error = watch(&mut bench, "c", "s.>", DURABLE).unwrap_err();
     assert!(error.err_code == 10023 && error.description.contains("use a narrower filter"), "{error:?}");

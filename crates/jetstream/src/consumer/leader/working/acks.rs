@@ -9,30 +9,26 @@ use store::Timestamp;
 use super::WorkingCopy;
 use crate::consumer::context::Context;
 use crate::consumer::state::command::Operation;
+use crate::consumer::state::job::Event;
 
 impl WorkingCopy {
     /// Acknowledges one message.
     pub(crate) fn ack_one(&mut self, sequence: u64, now: Timestamp) {
-        self.ack_as(sequence, Operation::Acked { first: sequence, count: 1 }, now);
+        self.finish(sequence, &Event::Ack, Operation::Acked { first: sequence, count: 1 }, now);
     }
 
-    /// Acknowledges one message with this operation.
-    pub(crate) fn ack_as(&mut self, sequence: u64, operation: Operation, now: Timestamp) {
-        if self.state.finish(sequence).is_some() {
-            self.keys.release(sequence);
+    /// Finishes a message whose dead letter has been stored.
+    pub(crate) fn ack_dead_letter(&mut self, sequence: u64, now: Timestamp) {
+        self.finish(sequence, &Event::DeadLetter, Operation::DeadLettered { sequence }, now);
+    }
+
+    #[inline(always)]
+    fn finish(&mut self, sequence: u64, event: &Event, operation: Operation, now: Timestamp) {
+        let Some(change) = self.apply(sequence, event, None) else { return };
+        if change.from.is_pending() {
             self.report.floor.finished(&self.state, sequence);
-        } else if !self.state.exhausted.remove(sequence) {
-            return;
         }
-        if matches!(operation, Operation::DeadLettered { .. }) {
-            self.state.count_dead_letter();
-        }
-        self.state.release_replayed(sequence);
-        self.queue.remove(sequence);
-        self.changed(sequence);
         self.journal.record(operation, now);
-        // The consumer may be below `max_ack_pending` again.
-        self.is_ready = true;
     }
 
     /// Handles a client's ack for all messages up to this one.
@@ -77,9 +73,7 @@ impl WorkingCopy {
         let mut changed = self.state.exhausted.remove_up_to(sequence);
         while let Some(first) = self.state.pending.keys().next().copied().filter(|first| *first <= sequence) {
             changed = true;
-            self.keys.release(first);
-            self.state.finish(first);
-            self.queue.remove(first);
+            self.apply(first, &Event::Ack, None);
         }
         if changed || sequence > self.report.floor.position().stream {
             self.report.floor.finished_up_to(&self.state, sequence);

@@ -1,36 +1,39 @@
 //! The leader's copy of the state, which runs ahead of the log.
 //!
-//! Only this module changes it. Each change is recorded in the journal, and keeps the deadlines, the redelivery queue
-//! and the indexes of keys in step.
+//! Only this module changes it. Each change of a job goes through [`WorkingCopy::apply`], which keeps the redelivery queue and the
+//! scheduler in step.
 
 mod acks;
-mod fair;
 mod redelivery;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::jetstream::consumer::AckPolicy;
+use api::jetstream::stream::Retention;
 use store::Timestamp;
-use store::stream::{Error, Message, Removed, StreamStore};
+use store::stream::{Message, Removed};
 
 use super::advisory::{self, Delivery};
 use super::deadlines::Deadlines;
-use super::fairness::{Fairness, Phase};
 use super::journal::Journal;
-use super::keys::Keys;
 use super::redelivery_queue::RedeliveryQueue;
+use super::scheduler::{Scheduler, Source};
 use crate::consumer::context::{Context, RemoveReason};
 use crate::consumer::state::command::Operation;
 use crate::consumer::state::committed::Committed;
 use crate::consumer::state::definition::Definition;
 use crate::consumer::state::displaced::Displaced;
 use crate::consumer::state::floor::AckFloor;
-use crate::consumer::state::key::{Key, key_of};
-use crate::consumer::state::progress::{Await, Holder, InitialValues, State};
-use crate::consumer::state::replays::ReplayChange;
+use crate::consumer::state::job::{Await, Change, Event, JobState};
+use crate::consumer::state::key::Key;
+use crate::consumer::state::passed::{Advance, Passed};
+use crate::consumer::state::progress::{Holder, InitialValues, State};
+use crate::consumer::state::replays::{ReplayChange, original};
 use crate::consumer::state::report::Report;
 use crate::consumer::state::update::Update;
-use crate::reader::Reader;
+use crate::version::Feature;
+use crate::waiting::SET_COPIES;
 
 /// The pause before an unreadable message is read again.
 pub(super) const READ_AGAIN: Duration = Duration::from_secs(1);
@@ -41,8 +44,7 @@ pub(super) struct WorkingCopy {
     state: State,
     queue: RedeliveryQueue,
     deadlines: Deadlines,
-    keys: Keys,
-    fairness: Option<Box<Fairness>>,
+    scheduler: Option<Box<Scheduler>>,
     displaced: Displaced,
     /// The messages up to this sequence are acknowledged, but still in the state. Zero if there are none.
     deferred_ack: u64,
@@ -58,8 +60,6 @@ pub(super) struct WorkingCopy {
 pub(super) struct Candidate {
     pub(super) message: Message,
     pub(super) delivery: u32,
-    /// The key of a new message, if the consumer indexes keys.
-    pub(super) key: Option<Key>,
 }
 
 impl WorkingCopy {
@@ -73,14 +73,13 @@ impl WorkingCopy {
         deadlines.rebuild(&state, &definition.settings);
         let mut displaced = committed.displaced().clone();
         committed.displaced().sequences().for_each(|sequence| displaced.cancel_delay(sequence, now));
-        let (queue, keys) = Default::default();
+
         Self {
-            fairness: fair::new_index(&definition.settings),
+            scheduler: Scheduler::new(&definition.settings, &displaced),
             definition,
             state,
-            queue,
+            queue: RedeliveryQueue::default(),
             deadlines,
-            keys,
             displaced,
             deferred_ack: 0,
             acked_up_to: 0,
@@ -98,41 +97,95 @@ impl WorkingCopy {
         &self.state
     }
 
-    pub(super) fn keys(&mut self) -> &mut Keys {
-        &mut self.keys
+    #[inline]
+    pub(super) fn scheduler(&self) -> Option<&Scheduler> {
+        self.scheduler.as_deref()
     }
 
-    /// Drops stale deadlines, and builds the key index as far as the budget allows.
-    pub(super) fn prepare(&mut self, store: &dyn StreamStore) -> Result<(), Error> {
+    /// Changes a job. `source` is needed if it is absent or parked. The caller records the operation for the followers.
+    #[inline(always)]
+    fn apply(&mut self, job: u64, event: &Event, source: Option<Source<'_>>) -> Option<Change> {
+        let change = self.state.apply(job, event)?;
+        self.follow(change, source);
+        Some(change)
+    }
+
+    #[inline]
+    fn follow(&mut self, change: Change, source: Option<Source<'_>>) {
+        if change.from == change.to {
+            return;
+        }
+        if change.from == JobState::Due {
+            self.queue.remove(change.job);
+        } else if change.to == JobState::Due {
+            self.queue.push(change.job);
+        }
+        self.scheduler.iter_mut().for_each(|own| own.follow(change, source));
+        self.is_ready = true;
+    }
+
+    /// Makes all replicas remember the passed jobs from now on, and keep initial values as runs.
+    pub(super) fn remember_passed(&mut self, ctx: &Context<'_>) {
+        if self.state.passed.is_some() || !ctx.outside.cluster_version().allows(Feature::PassedJobs) {
+            return;
+        }
+        let State { delivered, parked, initial, .. } = &self.state;
+        let in_order = parked.first().map_or(delivered.stream, |first| delivered.stream.min(first - 1));
+        let (reach, advance) = match self.is_queue_worker(ctx) {
+            true => (0, Advance::Never),
+            false => (in_order.max(initial.as_ref().map_or(0, |own| own.up_to)), Advance::Always),
+        };
+        self.state.passed = Some(Box::new(Passed::new(reach, advance)));
+        self.journal.record(Operation::Remember { reach, advance }, ctx.now());
+    }
+
+    /// Whether it runs the jobs of a work queue, unlike the consumer of a mirror or source.
+    pub(super) fn is_queue_worker(&self, ctx: &Context<'_>) -> bool {
+        ctx.facts.config.retention == Retention::WorkQueue
+            && self.definition.settings.ack == AckPolicy::Explicit
+            && !self.definition.config.is_internal()
+    }
+
+    /// Drops stale deadlines before a round of deliveries.
+    pub(super) fn prepare(&mut self) {
         self.deadlines.trim(&self.state, &self.definition.settings);
-        self.keys.build(store, &self.definition.settings, &self.state, &self.displaced)
+        if cfg!(debug_assertions) {
+            self.scheduler.iter().for_each(|own| own.assert_follows(&self.state));
+        }
+    }
+
+    /// The next job whose keys the scheduler lacks.
+    pub(super) fn next_unread(&mut self) -> Option<u64> {
+        self.scheduler.as_mut()?.unread.next(&self.state)
+    }
+
+    pub(super) fn add_unread(&mut self, job: u64, source: Option<Source<'_>>) {
+        self.scheduler.iter_mut().for_each(|own| own.add_unread(job, self.state.state_of(job), source));
+    }
+
+    /// Leaves out a parked job whose message is missing, until the next leader looks for it again.
+    pub(super) fn skip(&mut self, job: u64, share: Key) {
+        self.scheduler.iter_mut().for_each(|own| own.skip(job, share));
     }
 
     /// Records a delivery under the next consumer sequence.
     pub(super) fn deliver(&mut self, candidate: &Candidate, holder: Holder, now: Timestamp) {
         let (tracked, sequence) = (!self.definition.is_unacknowledged(), candidate.message.sequence);
-        let (at, state) = (self.journal.time(now), &mut self.state);
-        let position = state.delivered.consumer + 1;
-        let operation = if candidate.delivery == 1 {
-            state.deliver(sequence, position, at, if tracked { Await::Ack(holder) } else { Await::Apply });
+        let (at, position, count) =
+            (self.journal.time(now), self.state.delivered.consumer + 1, candidate.delivery);
+        let operation = if count == 1 {
+            let awaits = if tracked { Await::Ack(holder) } else { Await::Apply };
+            self.apply(sequence, &Event::Deliver { position, at, awaits }, Some((&candidate.message).into()));
             if !tracked {
-                self.report.floor = AckFloor::of(state);
-                state.apply_delivery(sequence);
-            }
-            if let (Some(index), Some(key)) = (self.keys.index(), candidate.key) {
-                index.deliver(sequence, key);
-            }
-            if let Some(fairness) = &mut self.fairness {
-                fairness.add_pending(sequence, &candidate.message.subject, Phase::Running);
+                self.report.floor = AckFloor::of(&self.state);
+                self.state.apply_delivery(sequence);
             }
             Operation::Delivered { first: sequence, count: 1, position }
         } else {
-            self.queue.remove(sequence);
-            state.redeliver(sequence, position, at, candidate.delivery, holder);
-            self.changed(sequence);
-            Operation::Redelivered { sequence, position, deliveries: candidate.delivery }
+            self.apply(sequence, &Event::Redeliver { position, at, count, holder }, None);
+            Operation::Redelivered { sequence, position, deliveries: count }
         };
-        if let Some(wait) = self.definition.settings.wait(candidate.delivery)
+        if let Some(wait) = self.definition.settings.wait(count)
             && tracked
         {
             self.deadlines.push(Timestamp(at.0.saturating_add(wait)), sequence);
@@ -143,43 +196,44 @@ impl WorkingCopy {
         }
     }
 
-    /// Holds a message back until its ordering key is free. It may have been parked for its turn.
-    pub(super) fn park(&mut self, message: &Message, key: Key, now: Timestamp) {
-        let sequence = message.sequence;
-        if !self.state.parked.contains(sequence) {
-            self.state.park(sequence, true);
-            self.journal.record(Operation::Parked { sequence }, now);
-        }
-        self.fairness
-            .iter_mut()
-            .for_each(|own| own.remove_waiting(sequence, own.key(sequence, &message.subject)));
-        self.keys.index().into_iter().for_each(|index| index.park(sequence, key));
+    /// Lets the position pass a job that has to wait for its turn or its ordering key.
+    pub(super) fn park(&mut self, ctx: &Context<'_>, sequence: u64, source: Source<'_>) {
+        self.remember_passed(ctx);
+        self.apply(sequence, &Event::Park { is_stored: true }, Some(source));
+        self.journal.record(Operation::Parked { sequence }, ctx.now());
+    }
+
+    /// Holds a parked job back until its ordering key is free.
+    pub(super) fn hold(&mut self, message: &Message) {
+        self.scheduler.iter_mut().for_each(|own| own.hold(message));
     }
 
     /// Drops a parked message, which stays in the stream.
     pub(super) fn unpark(&mut self, message: &Message, now: Timestamp) {
-        self.state.parked.remove(message.sequence);
-        self.unindex_parked(message.sequence, &message.subject);
+        self.apply(message.sequence, &Event::Unpark, Some(message.into()));
         self.journal.record(Operation::Unparked { sequence: message.sequence }, now);
     }
 
-    fn unindex_parked(&mut self, sequence: u64, subject: &[u8]) {
-        let settings = &self.definition.settings;
-        if let Some(index) = self.keys.index() {
-            let key = (!settings.orders_by_header()).then(|| key_of(settings.ordering(), subject, b""));
-            index.remove_parked(sequence, key);
+    /// Follows [`Committed::reclaim`].
+    pub(super) fn reclaim(&mut self, job: u64) {
+        if self.state.reclaim(job) {
+            self.report.floor.limit_to(&self.state);
+            (self.scheduler, self.is_ready) =
+                (Scheduler::new(&self.definition.settings, &self.displaced), true);
         }
-        self.fairness.iter_mut().for_each(|own| own.remove_waiting(sequence, own.key(sequence, subject)));
     }
 
-    /// The first parked message that may be delivered without waiting for a turn.
-    #[inline]
-    pub(super) fn next_parked(
-        &mut self,
-        ctx: &mut Context<'_>,
-        reader: &mut Reader,
-    ) -> Result<Option<Message>, Error> {
-        if self.fairness.is_some() { Ok(None) } else { self.keys.next_freed(ctx, reader, &self.state) }
+    /// Removes the replayed jobs that a purge of these subjects and sequences would remove from the stream.
+    pub(super) fn purge_replayed(&mut self, is_purged: impl Fn(u64, &[u8]) -> bool, now: Timestamp) {
+        let jobs =
+            self.state.replays().into_iter().flat_map(|own| own.jobs().values()).map(|job| &job.message);
+        for message in
+            Vec::from_iter(jobs.filter(|own| is_purged(original(own.sequence), &own.subject)).cloned())
+        {
+            self.unpark(&message, now);
+            self.apply(message.sequence, &Event::Ack, None);
+            self.journal.record(Operation::Acked { first: message.sequence, count: 1 }, now);
+        }
     }
 
     pub(super) fn set_initial(&mut self, initial: Option<InitialValues>) {
@@ -188,15 +242,15 @@ impl WorkingCopy {
 
     /// Follows an applied replay.
     pub(super) fn replay(&mut self, change: &ReplayChange) {
+        let messages = || change.jobs.iter().map(|job| &job.message);
+        messages().for_each(|own| _ = self.apply(own.sequence, &Event::Remove, Some(own.into())));
         self.state.replay(change);
-        for job in change.jobs.iter().map(|job| &job.message) {
-            self.changed(job.sequence);
-            match &mut self.fairness {
-                Some(fairness) => fairness.add_waiting(job.sequence, &job.subject),
-                None => self.keys.add_replayed(&self.definition.settings, job),
-            }
+        for own in messages() {
+            self.follow(
+                Change { job: own.sequence, from: JobState::Absent, to: JobState::Parked },
+                Some(own.into()),
+            );
         }
-        self.is_ready = true;
     }
 
     /// Raises the reported positions. With `may_log`, followers learn of them.
@@ -217,20 +271,16 @@ impl WorkingCopy {
             return;
         }
         self.displace(ctx, sequence, Some(&removed.subject));
-        let parked = self.state.parked.contains(sequence);
-        if parked {
-            self.unindex_parked(sequence, &removed.subject);
-        }
-        let exhausted = self.state.exhausted.contains_key(&sequence);
-        let pending = self.report.remove_from(&mut self.state, sequence, reason);
-        self.is_ready |= parked;
-        if exhausted && matches!(reason, RemoveReason::Deleted | RemoveReason::SubjectPurged) {
+        let pending = self.state.pending.get(&sequence).copied();
+        let source = Source { subject: &removed.subject, headers: b"" };
+        let Some(change) = self.apply(sequence, &Event::Remove, Some(source)) else { return };
+        self.report.follow_removal(&self.state, change, reason);
+        if change.from == JobState::Exhausted
+            && matches!(reason, RemoveReason::Deleted | RemoveReason::SubjectPurged)
+        {
             self.report.acked_at = Some(ctx.now());
         }
         let Some(pending) = pending else { return };
-        self.queue.remove(sequence);
-        self.changed(sequence);
-        self.is_ready = true;
         if reason == RemoveReason::Acked || sequence <= self.deferred_ack {
             return;
         }
@@ -249,39 +299,36 @@ impl WorkingCopy {
             self.report.acked_at = Some(ctx.now());
         }
         if self.definition.settings.limits_keys() {
-            self.keys.index().into_iter().for_each(|index| index.remove_parked_up_to(up_to));
             for sequence in Vec::from_iter(self.state.pending.range(..=up_to).map(|(sequence, _)| *sequence))
             {
                 self.displace(ctx, sequence, None);
             }
         }
-        self.fairness.iter_mut().for_each(|own| own.purge(up_to));
+        self.scheduler.iter_mut().for_each(|own| own.purge(up_to));
         self.state.purge(up_to);
         self.report.floor.finished(&self.state, up_to);
         self.queue.remove_up_to(up_to);
         self.is_ready = true;
     }
 
-    /// Frees the key of a message that leaves the stream, unless a worker still has the message.
+    /// Keeps the ordering key of a message that leaves the stream occupied, if a worker may still have the message.
     fn displace(&mut self, ctx: &Context<'_>, sequence: u64, subject: Option<&[u8]>) {
         let settings = &self.definition.settings;
         let pending = if settings.limits_keys() { self.state.pending.get(&sequence) } else { None };
         if !pending.is_some_and(|pending| self.displaced.insert(settings, sequence, subject, *pending)) {
-            self.keys.release(sequence);
-        } else if self.queue.contains(sequence) || self.state.is_given_up(sequence) {
+            return;
+        }
+        self.displaced.cancel_delay(sequence, ctx.now());
+        self.scheduler.iter_mut().for_each(|own| own.displace(sequence, self.displaced.key(sequence)));
+        if matches!(self.state.state_of(sequence), JobState::Due | JobState::GivenUp) {
             self.release_displaced(sequence, ctx.now());
-        } else {
-            self.displaced.cancel_delay(sequence, ctx.now());
-            if let Some(index) = self.keys.index() {
-                index.add_displaced(sequence, self.displaced.key(sequence));
-            }
         }
     }
 
     /// Frees the key of a message if it is displaced. The logged ack only informs the followers.
     pub(super) fn release_displaced(&mut self, sequence: u64, now: Timestamp) {
         if self.displaced.remove(sequence) {
-            self.keys.release(sequence);
+            self.scheduler.iter_mut().for_each(|own| own.release(sequence));
             self.journal.record(Operation::Acked { first: sequence, count: 1 }, now);
             self.is_ready = true;
         }
@@ -289,18 +336,27 @@ impl WorkingCopy {
 
     /// Follows an applied update, and returns the previous definition.
     pub(super) fn update(&mut self, definition: &Arc<Definition>, update: &Update) -> Arc<Definition> {
-        update.refilter(&mut self.state);
+        let has_other_jobs = update.refilter(&mut self.state);
+        if has_other_jobs {
+            self.report.floor.limit_to(&self.state);
+        }
         self.deadlines.rebuild(&self.state, &definition.settings);
         let (old, new) = (&self.definition.settings, &definition.settings);
-        // The two indexes divide the parked messages between them.
-        if (old.pending_per_key_max, &old.fairness) != (new.pending_per_key_max, &new.fairness)
-            || update.adds_jobs()
+        if has_other_jobs
+            || (old.pending_per_key_max, &old.fairness) != (new.pending_per_key_max, &new.fairness)
         {
-            (self.keys, self.fairness) = (Keys::default(), fair::new_index(new));
+            self.scheduler = Scheduler::new(new, &self.displaced);
         } else if old.pending_max != new.pending_max {
-            self.fairness.iter_mut().for_each(|own| own.set_retrying_max(new.pending_max));
+            self.scheduler.iter_mut().for_each(|own| own.set_pending_max(new.pending_max));
         }
         self.is_ready = true;
         std::mem::replace(&mut self.definition, Arc::clone(definition))
+    }
+
+    /// The memory for its pending jobs beyond that of any consumer, and for its parked ones.
+    #[inline]
+    pub(super) fn job_bytes(&self) -> [usize; 2] {
+        let [pending, parked] = self.scheduler().map_or([0; 2], Scheduler::bytes);
+        [pending, parked + SET_COPIES * self.state.set_bytes()]
     }
 }

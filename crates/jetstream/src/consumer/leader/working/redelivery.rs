@@ -6,14 +6,14 @@
 use store::Timestamp;
 use store::stream::Error;
 
-use super::{Candidate, READ_AGAIN, WorkingCopy, fair};
+use super::{Candidate, READ_AGAIN, WorkingCopy};
 use crate::consumer::context::Context;
 use crate::consumer::leader::advisory::{self, Delivery};
 use crate::consumer::leader::deadlines::Overdue;
-use crate::consumer::leader::keys::Keys;
 use crate::consumer::leader::receiver::Idle;
 use crate::consumer::leader::redelivery_queue::RedeliveryQueue;
 use crate::consumer::state::command::Operation;
+use crate::consumer::state::job::Event;
 use crate::consumer::state::progress::{Cause, Holder};
 use crate::consumer::state::replays::Signer;
 use crate::effect::Effect;
@@ -39,8 +39,7 @@ impl WorkingCopy {
         }
         let (mut overdue, mut timed_out) = (Vec::new(), 0);
         for _ in 0..OVERDUE_PER_CALL {
-            let Some(next) = self.deadlines.pop(now, &self.state, &self.definition.settings, &self.queue)
-            else {
+            let Some(next) = self.deadlines.pop(now, &self.state, &self.definition.settings) else {
                 break;
             };
             let (Overdue::Redeliver(sequence) | Overdue::GiveUp(sequence)) = next;
@@ -55,19 +54,27 @@ impl WorkingCopy {
         timed_out
     }
 
-    /// Takes a pending message from its worker. Returns false if it was waiting for its retry already.
+    /// Takes a pending message from its worker. Returns false if its attempt had ended already.
     fn end_attempt(&mut self, sequence: u64) -> bool {
-        let holder = self.state.pending.get_mut(&sequence).map(|pending| &mut pending.holder);
-        holder.is_some_and(|holder| std::mem::replace(holder, Holder::RETRY) != Holder::RETRY)
+        self.state.state_of(sequence).is_in_attempt() && self.pass_to(sequence, Holder::RETRY)
+    }
+
+    fn pass_to(&mut self, sequence: u64, holder: Holder) -> bool {
+        self.apply(sequence, &Event::PassTo(holder), None).is_some()
+    }
+
+    /// A worker has disconnected. Its jobs keep their timers, since it may answer on a new connection.
+    pub(crate) fn abandon(&mut self, worker: Holder) {
+        let jobs = self.state.pending.iter().filter(|(_, pending)| pending.holder == worker);
+        Vec::from_iter(jobs.map(|(job, _)| *job))
+            .into_iter()
+            .for_each(|job| _ = self.pass_to(job, Holder::UNKNOWN));
     }
 
     /// Queues a message, unless it is finished or given up.
     pub(crate) fn requeue(&mut self, sequence: u64) {
-        if self.state.pending.contains_key(&sequence) && !self.state.is_given_up(sequence) {
-            self.end_attempt(sequence);
-            self.queue.push(sequence);
-            self.changed(sequence);
-            self.is_ready = true;
+        if !self.state.is_given_up(sequence) {
+            self.pass_to(sequence, Holder::DUE);
         }
     }
 
@@ -96,7 +103,7 @@ impl WorkingCopy {
             None if count >= self.definition.settings.deliver_max => self.give_up(ctx, sequence),
             None => {
                 // The next leader must not count the job as running, or failed jobs could use up `max_ack_pending`.
-                if self.fairness.is_some() && has_failed {
+                if self.definition.settings.is_fair() && has_failed {
                     self.delay_retry(sequence, 0, now);
                 }
                 self.requeue(sequence);
@@ -107,15 +114,12 @@ impl WorkingCopy {
 
     /// Backdates a pending message's ack wait, so that it ends after the delay.
     fn delay_retry(&mut self, sequence: u64, delay: i64, now: Timestamp) {
-        let (Some(pending), due) = (self.state.pending.get_mut(&sequence), now.0.saturating_add(delay))
-        else {
+        let (Some(pending), due) = (self.state.pending.get(&sequence), now.0.saturating_add(delay)) else {
             return;
         };
         let at = Timestamp(due.saturating_sub(self.definition.settings.wait(pending.count).unwrap_or(0)));
-        pending.at = at;
+        self.apply(sequence, &Event::Nak { at }, None);
         self.journal.record(Operation::Naked { sequence, at }, now);
-        self.queue.remove(sequence);
-        self.changed(sequence);
         self.deadlines.trim(&self.state, &self.definition.settings);
         self.deadlines.push(Timestamp(due), sequence);
         self.report.delivered_at = Some(now);
@@ -126,12 +130,11 @@ impl WorkingCopy {
         if self.state.is_given_up(sequence) {
             return;
         }
-        if let Some(pending) = self.state.pending.get_mut(&sequence) {
-            pending.at = at;
-        } else if !self.displaced.postpone(sequence, at) {
-            return;
+        if self.apply(sequence, &Event::Postpone { at }, None).is_some()
+            || self.displaced.postpone(sequence, at)
+        {
+            self.journal.record(Operation::Postponed { sequence, at }, now);
         }
-        self.journal.record(Operation::Postponed { sequence, at }, now);
     }
 
     #[inline]
@@ -151,7 +154,7 @@ impl WorkingCopy {
             (_, Err(Error::Cold(_))) => return Err(Idle::Later),
             (Some(count), _) if count >= self.definition.settings.deliver_max => self.give_up(ctx, sequence),
             (Some(count), Ok(Some(message))) => {
-                return Ok(Some(Candidate { message, delivery: count + 1, key: None }));
+                return Ok(Some(Candidate { message, delivery: count + 1 }));
             }
             // The message waits for its commit, together with its first delivery.
             (Some(_), Ok(None))
@@ -167,8 +170,7 @@ impl WorkingCopy {
             }
             _ => {}
         }
-        self.queue.remove(sequence);
-        self.changed(sequence);
+        self.pass_to(sequence, Holder::RETRY);
         Ok(None)
     }
 
@@ -195,9 +197,9 @@ impl WorkingCopy {
         for message in jobs {
             let alias = message.sequence;
             if self.state.parked.contains(alias) {
-                // Only a pending message can be given up. This bypasses the order of keys, so their indexes are built again.
-                (self.keys, self.fairness) = (Keys::default(), fair::new_index(&self.definition.settings));
-                self.deliver(&Candidate { message, delivery: 1, key: None }, Holder::ANONYMOUS, now);
+                // Only a pending message can be given up.
+
+                self.deliver(&Candidate { message, delivery: 1 }, Holder::ANONYMOUS, now);
             }
             self.begin_dead_letter(ctx, alias, &cause, now);
         }
@@ -206,11 +208,7 @@ impl WorkingCopy {
 
     /// Stops delivering a message, which stays in the stream.
     pub(crate) fn exhaust(&mut self, sequence: u64, now: Timestamp) {
-        self.keys.release(sequence);
-        self.state.exhaust(sequence);
-        self.queue.remove(sequence);
-        self.changed(sequence);
-        self.is_ready = true;
+        self.apply(sequence, &Event::Exhaust, None);
         self.journal.record(Operation::Exhausted { sequence }, now);
     }
 
@@ -243,9 +241,7 @@ impl WorkingCopy {
             self.state.set_signer(signer);
             self.journal.record(Operation::Sign(signer), now);
         }
-        if self.state.give_up(sequence, cause.clone()) {
-            self.queue.remove(sequence);
-            self.changed(sequence);
+        if self.apply(sequence, &Event::GiveUp(cause.clone()), None).is_some() {
             self.journal.record_given_up(sequence, cause, now);
         }
     }

@@ -4,17 +4,17 @@ use crate::consumer::state::progress::State;
 
 /// Each sequence is the first whose key may be unread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Unread {
+pub(crate) enum Unread {
     Pending(u64),
     Parked(u64),
     Nothing,
 }
 
 impl Unread {
-    pub(super) const ALL: Self = Self::Pending(0);
+    pub(crate) const ALL: Self = Self::Pending(0);
 
     /// The next message to read. It stays the next until [`Self::pass`].
-    pub(super) fn next(&mut self, state: &State) -> Option<u64> {
+    pub(crate) fn next(&mut self, state: &State) -> Option<u64> {
         if let Self::Pending(from) = *self {
             match state.pending.range(from..).next() {
                 Some((sequence, _)) => return Some(*sequence),
@@ -29,13 +29,13 @@ impl Unread {
         next
     }
 
-    pub(super) fn pass(&mut self, sequence: u64) {
+    pub(crate) fn pass(&mut self, sequence: u64) {
         if let Self::Pending(from) | Self::Parked(from) = self {
             *from = sequence.saturating_add(1);
         }
     }
 
-    pub(super) fn is_at_pending(self) -> bool {
+    pub(crate) fn is_at_pending(self) -> bool {
         matches!(self, Self::Pending(_))
     }
 }
