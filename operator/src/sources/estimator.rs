@@ -375,7 +375,7 @@ impl Estimator {
         let latest = Interval::join(self.history.iter(), |own| {
             own.finished > 0.0 || own.failed >= FAILURES_MIN || own.seconds >= SETTLE
         });
-        if latest.failed >= FAILURES_MIN && latest.failed > latest.finished {
+        if latest.failed >= FAILURES_MIN && latest.failed > latest.finished && !queue.is_fair {
             // A second worker gets past a message that occupies the first.
             Some((Obstacle::Failing, replicas.max(2.0)))
         } else if queue.is_at_limit {

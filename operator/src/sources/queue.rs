@@ -14,12 +14,16 @@ const PREFETCHED_AGE_MIN: Duration = Duration::from_secs(5);
 /// A consumer at one poll, in messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Queue {
-    /// Undelivered, and not held back by their key.
+    /// Undelivered, and available to a free worker.
     pub waiting: f64,
     /// The age of the oldest of them in seconds, if the server reports it.
     pub age: Option<f64>,
     /// Undelivered, and held back by their key.
     pub held_back: f64,
+    /// Undelivered, and not available to a worker for another reason, such as the failures of their fairness key.
+    pub stopped: f64,
+    /// It has a fairness key, so failing jobs use up only their own key's turns.
+    pub is_fair: bool,
     /// Unacknowledged.
     pub in_flight: f64,
     /// Those of them that workers have, if the server tells them from those that wait for a retry.
@@ -80,12 +84,24 @@ impl Queue {
             longest: if own.unknown > 0 { f64::INFINITY } else { own.longest_run.duration().as_secs_f64() },
         });
         let is_fair = config.is_some_and(|own| !own.fairness_key.is_empty());
-        let limited = running.filter(|_| is_fair).map_or(info.num_ack_pending, |own| own.count as i64);
+        // One fairness key leaves a tenth of the limit to the others.
+        let limited =
+            running.filter(|_| is_fair).map_or(info.num_ack_pending, |own| own.count as i64 * 10 / 9);
+        // nats-server and the last release do not report the available jobs.
+        let (undelivered, available) = (
+            info.num_pending.saturating_sub(held_back),
+            jobs.and_then(|own| Some((own.available?, own.due))),
+        );
+        let waiting =
+            available.map_or(undelivered, |(own, due)| own.count.saturating_sub(due).min(undelivered));
+        let age = available.map_or_else(|| health?.oldest_waiting, |(own, _)| own.oldest);
         Self {
             running,
             prefetched: jobs.and_then(prefetched),
-            waiting: info.num_pending.saturating_sub(held_back) as f64,
-            age: health.and_then(|own| own.oldest_waiting).map(|age| age.duration().as_secs_f64()),
+            waiting: waiting as f64,
+            stopped: (undelivered - waiting) as f64,
+            is_fair,
+            age: age.map(|age| age.duration().as_secs_f64()),
             held_back: held_back as f64,
             in_flight: in_flight as f64,
             retrying: health.map_or(0, |own| own.retrying) as f64,
@@ -158,7 +174,9 @@ impl Queue {
     /// How many of a work queue's `messages` can still be delivered. Those that have no consumer yet count too.
     #[must_use]
     pub fn deliverable(&self, messages: f64) -> f64 {
-        (messages - self.exhausted).max(self.waiting + self.held_back + self.in_flight).min(messages)
+        (messages - self.exhausted - self.stopped)
+            .max(self.waiting + self.held_back + self.in_flight)
+            .min(messages)
     }
 
     /// Two consumers together, whose ack floors cannot be compared.
@@ -168,6 +186,8 @@ impl Queue {
             waiting: self.waiting + other.waiting,
             age: self.age.zip(other.age).map(|(one, other)| one.max(other)),
             held_back: self.held_back + other.held_back,
+            stopped: self.stopped + other.stopped,
+            is_fair: self.is_fair && other.is_fair,
             delivered: self.delivered.wrapping_add(other.delivered),
             active_at: self.active_at.max(other.active_at),
             exhausted: self.exhausted + other.exhausted,
@@ -224,5 +244,21 @@ mod tests {
         assert_eq!(deliverable(0.0, 10.0), 0.0);
         assert_eq!(deliverable(0.0, 4.0), 6.0, "the workers may create a consumer for the others");
         assert_eq!(deliverable(10.0, 50.0), 10.0, "the exhausted ones were purged");
+    }
+
+    #[test]
+    fn only_the_jobs_that_a_free_worker_could_get_are_waiting() {
+        let of = |jobs: serde_json::Value| {
+            let health = serde_json::json!({"oldest_waiting": 90_000_000_000_i64, "jobs": jobs});
+            let queue = Queue::of(
+                &serde_json::from_value(serde_json::json!({"num_pending": 253, "health": health})).unwrap(),
+            );
+            (queue.waiting, queue.age, queue.deliverable(253.0))
+        };
+        assert_eq!(
+            of(serde_json::json!({"available": {"count": 5, "oldest": 1_000_000_000}, "due": 2})),
+            (3.0, Some(1.0), 3.0)
+        );
+        assert_eq!(of(serde_json::json!({})), (253.0, Some(90.0), 253.0));
     }
 }
