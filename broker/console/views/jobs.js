@@ -47,7 +47,8 @@ export function jobFigures({ config, subjects_ack_pending: keys }, jobs) {
       lines(oldestOf(retrying), deliveries > 0 && `Gives up after ${plural(deliveries, 'attempt')}`),
     ],
   ];
-  if (unknown > 0) figures.push(['Unknown', count(unknown), 'Running or waiting for a retry']);
+  if (unknown > 0) figures.push(['Unknown', count(unknown), 'Their worker has left, or the leader has changed']);
+  if (jobs.given_up > 0) figures.push(['Given up', count(jobs.given_up), 'Their dead letter is not stored yet']);
   figures.push(
     attempts > 0
       ? ['Failure rate', percent(failures, attempts), `${count(failures)} of the last ${plural(attempts, 'attempt')}`]
@@ -121,13 +122,10 @@ export function fairnessCard({ config }, { keys = [] }) {
           {
             title: 'Key',
             class: 'fill',
-            cell: ({ key, retrying }) =>
-              key
-                ? [
-                    h('span.mono', { title: key }, key),
-                    limit > 0 && retrying >= limit && h('small', {}, 'Starts no new job: too many retries'),
-                  ]
-                : muted('Replayed jobs'),
+            cell: ({ key, retrying }) => [
+              h('span.mono', { title: key }, key),
+              limit > 0 && retrying >= limit && h('small', {}, 'Starts no new job: too many retries'),
+            ],
           },
           { title: 'Waiting', class: 'number', cell: ({ waiting }) => figure(waiting) },
           { title: 'Running', class: 'number', cell: ({ running }) => figure(running) },

@@ -7,6 +7,7 @@ use testkit::{Client, Server, Target};
 
 use super::client_programs::{Language, Programs};
 
+const HOUR: u64 = 3_600_000_000_000;
 const NEXT: &str = "$JS.API.CONSUMER.MSG.NEXT.ORDERS.workers";
 
 /// The `jobs` of the consumer `workers`. Null while it has no leader.
@@ -48,11 +49,8 @@ async fn cluster_with_jobs(subjects: impl IntoIterator<Item = String>) -> (JetSt
 #[tokio::test]
 async fn the_workers_on_every_server_are_known_and_a_new_leader_admits_what_it_does_not_know() {
     let (cluster, mut js) = cluster_with_jobs((0..6).map(|number| format!("orders.{number}"))).await;
-    js.consumer(
-        "ORDERS",
-        json!({"durable_name": "workers", "ack_policy": "explicit", "ack_wait": 3_600_000_000_000_u64}),
-    )
-    .await;
+    js.consumer("ORDERS", json!({"durable_name": "workers", "ack_policy": "explicit", "ack_wait": HOUR}))
+        .await;
     let mut workers = Vec::new();
     for (at, server) in cluster.servers().iter().enumerate() {
         let mut worker = named(server, json!({"name": format!("w{at}")})).await;
@@ -72,6 +70,45 @@ async fn the_workers_on_every_server_are_known_and_a_new_leader_admits_what_it_d
         (counts == json!([0, 1, 5])).then_some(()).ok_or_else(|| jobs.to_string())
     })
     .await;
+}
+
+#[tokio::test]
+async fn the_jobs_of_a_connection_that_closes_on_any_server_stop_running() {
+    let (cluster, mut js) = cluster_with_jobs((0..4).map(|number| format!("orders.{number}"))).await;
+    js.consumer("ORDERS", json!({"durable_name": "workers", "ack_policy": "explicit", "ack_wait": HOUR}))
+        .await;
+    let mut staying = named(&cluster[0], json!({"name": "staying"})).await;
+    staying.fetch_wait("ORDERS", "workers", 1).await;
+    for server in cluster.servers() {
+        named(server, json!({"name": "leaving"})).await.fetch_wait("ORDERS", "workers", 1).await;
+    }
+    await_workers(&mut js, json!([["127.0.0.1", "staying", 1]])).await;
+    let jobs = jobs(&mut js).await;
+    assert_eq!(
+        json!([jobs["running"]["count"], jobs["unknown"], jobs["available"]["count"]]),
+        json!([1, 3, 0])
+    );
+}
+
+#[tokio::test]
+async fn a_tenant_moves_to_another_consumer_with_its_waiting_jobs_and_its_running_one_follows_a_deletion() {
+    let subjects = ["orders.acme.1", "orders.acme.2", "orders.acme.3", "orders.cato.1"];
+    let (_cluster, mut js) = cluster_with_jobs(subjects.map(String::from)).await;
+    let tier = |name: &str, filters: &[&str]| json!({"durable_name": name, "ack_policy": "explicit", "ack_wait": HOUR, "filter_subjects": filters});
+    js.consumer("ORDERS", tier("free", &["orders.acme.>", "orders.bolt.>"])).await;
+    js.consumer("ORDERS", tier("paid", &["orders.cato.>"])).await;
+    for name in ["free", "paid"] {
+        js.fetch_wait("ORDERS", name, 1).await;
+    }
+    js.consumer("ORDERS", tier("free", &["orders.bolt.>"])).await;
+    assert_eq!(
+        js.consumer("ORDERS", tier("paid", &["orders.acme.>", "orders.cato.>"])).await["num_pending"],
+        2
+    );
+    let moved = js.fetch_wait("ORDERS", "paid", 2).await;
+    assert_eq!(Vec::from_iter(moved.iter().map(|job| &job.payload)), subjects[1..3]);
+    js.ok("CONSUMER.DELETE.ORDERS.free", Value::Null).await;
+    assert_eq!(js.fetch_wait("ORDERS", "paid", 1).await[0].payload, subjects[0]);
 }
 
 #[tokio::test]

@@ -345,12 +345,31 @@ async fn replayed_jobs_are_redelivered_and_keep_the_order_of_their_key() {
 }
 
 #[tokio::test]
-async fn replayed_jobs_outlive_a_purge_a_reset_a_restore_and_their_consumer() {
+async fn a_purge_removes_the_replayed_jobs_of_its_subjects() {
+    let Some((server, mut js)) = failed_queue(6).await else { return };
+    expect(&server, "replay DEAD", 0, "6 dead letters replayed").await;
+    js.fetch_wait("WORK", "w", 2).await;
+    for (purge, left) in
+        [(json!({"keep": 1}), 6), (json!({"filter": "work.0"}), 3), (json!({"seq": 3}), 2), (json!({}), 0)]
+    {
+        js.ok("STREAM.PURGE.WORK", purge.clone()).await;
+        let info = js.ok("CONSUMER.INFO.WORK.w", Value::Null).await;
+        let unfinished = info["num_pending"].as_u64().unwrap() + info["num_ack_pending"].as_u64().unwrap();
+        assert_eq!(
+            (unfinished, info["dead_letters"]["replaying"].as_u64().unwrap_or(0)),
+            (left, left),
+            "{purge}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn replayed_jobs_outlive_another_purge_a_reset_a_restore_and_their_consumer() {
     let Some((server, mut js)) = failed_queue(4).await else { return };
     let dead = snapshot::take(&mut js, "DEAD", json!({})).await;
     expect(&server, "replay DEAD --limit 3", 0, "3 dead letters replayed").await;
     js.fetch_wait("WORK", "w", 1).await;
-    js.ok("STREAM.PURGE.WORK", Value::Null).await;
+    js.ok("STREAM.PURGE.WORK", json!({"filter": "work.other"})).await;
     assert_eq!(js.ok("CONSUMER.RESET.WORK.w", json!({"seq": 1})).await["num_pending"], 3);
     let queue = snapshot::take(&mut js, "WORK", json!({})).await;
     let restored = jetstream::server(&target()).await;
