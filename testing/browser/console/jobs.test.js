@@ -110,7 +110,7 @@ scenario(
   async (page) => {
     await create('MOVED', ['a']);
     await take(client, 'MOVED.w');
-    await go(page, 'streams/MOVED/consumers/w', 'Running or waiting for a retry');
+    await go(page, 'streams/MOVED/consumers/w', 'the leader has changed');
     await listed(page, 'Workers', [
       ['In another account', '', '1', '0'],
       ['No known worker', '', '2', '0'],

@@ -43,6 +43,25 @@ async fn a_source_position_without_earlier_origins_is_kept() {
     assert_eq!(get(&mut js, "all", json!({"seq": 4})).await, "new");
 }
 
+/// Commit 068e3bd wrote the fixture, with consumer state 4. The work queue `JOBS` has had two jobs each of `a`, `b` and `c`. Its fair
+/// consumer for `a` and `b` has finished the first, and the third waits 50 years for its retry.
+#[tokio::test]
+async fn a_fair_consumer_keeps_its_parked_and_retrying_jobs_and_takes_a_wider_filter() {
+    if !target().is_myelin() {
+        return;
+    }
+    let (_store, mut server) = start_on("consumer-state4.tar.gz", "").await;
+    let mut js = JetStream::connect(&server).await;
+    let mut info = js.ok("CONSUMER.INFO.JOBS.w", Value::Null).await;
+    assert_eq!(json!([info["num_pending"], info["num_ack_pending"]]), json!([2, 1]));
+    info["config"]["filter_subjects"] = json!(["jobs.a", "jobs.b", "jobs.c"]);
+    js.consumer("JOBS", info["config"].take()).await;
+    server.stop().await;
+    server.restart().await;
+    let jobs = JetStream::connect(&server).await.fetch_wait("JOBS", "w", 4).await;
+    assert_eq!(Vec::from_iter(jobs.iter().map(|job| &job.payload)), ["a2", "b2", "c1", "c2"]);
+}
+
 /// Commit 08d23c8 wrote the fixture, and was killed before a checkpoint. The WAL has stubs of the last five messages.
 #[tokio::test]
 async fn stubs_that_refer_to_single_payloads_are_expanded() {
