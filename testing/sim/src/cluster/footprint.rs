@@ -63,6 +63,12 @@ impl Footprint {
             .saturating_sub(self.charged + self.charged / ESTIMATE_PART + self.evictable + configured)
     }
 
+    /// The allocated bytes without the cache, and the charged ones.
+    #[cfg(test)]
+    pub(crate) fn allocated_and_charged(&self) -> [u64; 2] {
+        [self.allocated - self.evictable, self.charged]
+    }
+
     /// How much more is uncharged than in a smaller process. Further streams may fill the limit of the open blocks.
     pub(crate) fn growth_from(&self, smaller: &Self) -> u64 {
         let open = if self.streams > smaller.streams { self.open_max } else { 0 };

@@ -129,3 +129,50 @@ fn no_key_starves_and_the_states_add_up_across_kills() {
         }
     }
 }
+
+/// The allocated and the charged bytes of a server with ten consumers of these jobs, each of which has been asked for some.
+fn memory(options: &serde_json::Value, keys: usize, jobs: usize, pulled: usize) -> [u64; 2] {
+    let mut bed = Testbed::with(1, 1, |_, settings| settings.limits.waiting_bytes_max = u64::MAX);
+    bed.create_stream("J", 1, json!({"storage": "memory"}));
+    let tickets = Vec::from_iter(
+        (0..jobs).map(|job| bed.send(0, ACCOUNT, Message::new(format!("J.{}", job % keys), "x"))),
+    );
+    assert_eq!(bed.wait(tickets[jobs - 1])["seq"], jobs);
+    for name in 0..10 {
+        let config = json!({"durable_name": name.to_string(), "ack_policy": "explicit", "max_ack_pending": -1, "metadata": options});
+        let answer = bed.api(
+            0,
+            ACCOUNT,
+            &format!("CONSUMER.CREATE.J.{name}"),
+            json!({"stream_name": "J", "config": config}),
+        );
+        assert!(answer["error"].is_null(), "{answer}");
+        if pulled > 0 {
+            bed.send(0, ACCOUNT, Message::new(format!("$JS.API.CONSUMER.MSG.NEXT.J.{name}"), pulled));
+        }
+    }
+    bed.run_for(5 * SECOND);
+    bed.kill(0);
+    bed.cluster.take_footprints().unwrap()[0].allocated_and_charged()
+}
+
+#[test]
+fn keys_and_backlogs_are_charged_what_they_allocate_within_a_factor_of_two() {
+    let [fair, ordered] =
+        ["fairness", "ordering"].map(|kind| json!({format!("myelin.dev/{kind}-key"): "subject"}));
+    for (options, keys, jobs, pulled) in [
+        (&fair, 130, 130, 0),
+        (&fair, 2_000, 2_000, 0),
+        (&fair, 100, 5_000, 0),
+        (&fair, 1, 5_000, 2_000),
+        (&ordered, 1_000, 3_000, 2_000),
+    ] {
+        let ([plain_allocated, plain_charged], [allocated, charged]) =
+            (memory(&json!({}), keys, jobs, 0), memory(options, keys, jobs, pulled));
+        let (allocated, charged) = (allocated - plain_allocated, charged - plain_charged);
+        assert!(
+            allocated <= 2 * charged && charged <= 2 * allocated,
+            "{options}, {keys} keys: {allocated} allocated, {charged} charged"
+        );
+    }
+}
