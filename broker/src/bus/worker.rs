@@ -13,8 +13,8 @@ const ID_BYTES: usize = 16;
 /// A longer name is cut.
 const NAME_BYTES_MAX: usize = 128;
 
-/// Further consumers do not learn that a connection has closed.
-const PULLED_MAX: usize = 64;
+/// The consumers of further subjects do not learn that a connection has closed.
+const PULLED_BYTES_MAX: usize = 4096;
 
 /// The subjects of a connection's pull requests.
 #[derive(Debug, Default)]
@@ -24,7 +24,10 @@ impl PulledSubjects {
     /// Notes the subject of a request, if that is a pull.
     #[inline]
     pub fn note(&mut self, subject: &[u8]) {
-        if is_pull(subject) && self.0.len() < PULLED_MAX && !self.0.iter().any(|own| **own == *subject) {
+        if is_pull(subject)
+            && !self.0.iter().any(|own| **own == *subject)
+            && self.0.iter().map(|own| own.len()).sum::<usize>() + subject.len() <= PULLED_BYTES_MAX
+        {
             self.0.push(subject.into());
         }
     }

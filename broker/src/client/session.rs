@@ -558,15 +558,24 @@ impl Session {
         Flow::Close
     }
 
+    /// Tells the consumers that this worker has left, as far as it may still publish to them.
+    fn tell_consumers(&mut self, binding: &Binding) {
+        self.refresh_binding();
+        let rights = binding.permissions.as_deref().map(|permissions| (permissions, None));
+        for message in self.pulled.farewells() {
+            if self.guard.check(&binding.account, rights, (message.subject, None), clock::now).is_ok() {
+                // A hold means a new leader, which knows no worker of the running jobs anyway.
+                _ = self.publisher.publish(&binding.account, &self.client, message);
+            }
+        }
+    }
+
     /// The connection is over. `reason` holds if none was noted before.
     pub(super) fn end(&mut self, reason: CloseReason) {
         self.client.out.finish(b"", reason);
         let lost = crate::bus::client_snapshot::lost(&self.client);
         if let Some(binding) = self.client.binding() {
-            for message in self.pulled.farewells() {
-                // During a leader change, the next leader counts its jobs as unattended anyway.
-                _ = self.publisher.publish(&binding.account, &self.client, message);
-            }
+            self.tell_consumers(&binding);
 
             self.client.subscriptions.lock().clear(&binding.account, true);
             if self.binding.is_some() {

@@ -84,7 +84,8 @@ fn measure(config: &StreamConfig, headers: &Bytes, subjects: u64, consumers: u64
         let config =
             ConsumerConfig { durable_name, ack_policy: AckPolicy::Explicit, ..ConsumerConfig::default() };
         let action = ConsumerAction::default();
-        let request = Request::CreateConsumer { config: Box::new(config), action, pedantic: false };
+        let request =
+            Request::CreateConsumer { config: Box::new(config), action, pedantic: false, if_new: None };
         stream.step(&mut world, &mut effects, Input::Request(Token::Reply(number), request));
         let entry = effects.proposal.split().freeze();
         stream.apply(&mut world, &mut effects, number + 1, &entry);

@@ -113,6 +113,8 @@ pub enum Request {
     CreateConsumer {
         /// The configuration as sent.
         config: Box<ConsumerConfig>,
+        /// If `config` keeps options of an existing consumer, the one for the case that an earlier request deletes that.
+        if_new: Option<Box<ConsumerConfig>>,
         /// Create, update, or either.
         action: ConsumerAction,
         /// Refuse a configuration that would need adjusting.

@@ -182,13 +182,15 @@ fn handle_pull(
     consumer: &str,
     pull: Incoming<'_>,
 ) {
-    let Some(reply) = pull.reply else { return };
+    // One without a reply subject may say that a worker has left.
+    let none = Bytes::new();
+    let reply = pull.reply.unwrap_or(&none);
     let is_staged = stream.state.rules.is_staged;
     let Some(id) = stream.consumer_number(consumer).filter(|_| !is_staged) else {
         let headers =
             if is_staged { direct::status(direct::OFFLINE) } else { Bytes::from_static(CONSUMER_DELETED) };
         let status = Send { subject: reply.clone(), reply: None, headers, payload: Bytes::new() };
-        return effects.push(Effect::Send(status));
+        return effects.queue.extend(pull.reply.map(|_| Effect::Send(status)));
     };
     stream.context(outside, effects).call_consumer(id, |consumer, ctx| {
         consumer.on_leader(|leader| leader.handle_pull(ctx, reply, pull.headers, pull.payload))

@@ -208,3 +208,26 @@ async fn a_setting_without_effect_is_a_problem() {
         assert!(is_reported != expected.is_empty() && found.contains(expected), "{metadata}: {found}");
     }
 }
+
+#[tokio::test]
+async fn a_consumer_that_is_created_right_behind_a_deletion_keeps_no_option_of_the_deleted_one() {
+    let server = crate::jetstream::server(&testkit::Target::myelin()).await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "S"})).await;
+    for name in (0..10).map(|number| format!("c{number}")) {
+        js.consumer("S", json!({"durable_name": name, "ack_policy": "explicit", "ordering_key": "subject"}))
+            .await;
+        let create = json!({"stream_name": "S", "config": {"durable_name": name, "ack_policy": "explicit", "description": "new"}}).to_string();
+        let both = format!(
+            "PUB $JS.API.CONSUMER.DELETE.S.{name} unread 0\r\n\r\nPUB $JS.API.CONSUMER.CREATE.S.{name} unread {}\r\n{create}\r\n",
+            create.len()
+        );
+        js.client.send(both).await;
+        let info = js
+            .until(&format!("CONSUMER.INFO.S.{name}"), "it is new", |info| {
+                info["config"]["description"] == "new"
+            })
+            .await;
+        assert!(!info["config"].to_string().contains("ordering"), "{info}");
+    }
+}

@@ -139,7 +139,9 @@ fn has_lost_its_workers(stream: &StreamEntry) -> bool {
 }
 
 fn create_on(ctx: Ctx, outgoing: &mut Outgoing, stream: &StreamEntry, mut request: CreateConsumerRequest) {
+    let mut if_new = None;
     if let Some(present) = stream.consumers.read().get(request.config.effective_name()) {
+        if_new = Some(Box::new(request.config.clone()));
         request.config.keep_ignored_spellings(&present.config, &ctx.request.message.payload);
         request.config.prefer_changed_forms(&present.config, &ctx.request.message.payload);
         request.config.keep_omitted(&present.config, &ctx.request.message.payload);
@@ -151,6 +153,7 @@ fn create_on(ctx: Ctx, outgoing: &mut Outgoing, stream: &StreamEntry, mut reques
         };
     let request = Request::CreateConsumer {
         config: Box::new(request.config),
+        if_new,
         action: request.action,
         pedantic: request.pedantic,
     };

@@ -99,7 +99,11 @@ impl Leader {
     pub fn handle_pull(&mut self, ctx: &mut Context<'_>, reply: &Bytes, headers: &[u8], body: &[u8]) {
         if reply.is_empty() {
             let worker = self.workers.find(headers).filter(|_| body.is_empty());
-            return worker.into_iter().for_each(|worker| self.working.abandon(worker));
+            if let Some(worker) = worker {
+                ctx.store.meter().spend(self.working.state().pending.len() as u64 / 8);
+                self.working.abandon(worker);
+            }
+            return;
         }
         let jobs = self.working.state().pending.values().map(|pending| pending.holder);
         let holder = self.workers.holder_of(headers, jobs.chain(self.receivers.pulls().holders()));

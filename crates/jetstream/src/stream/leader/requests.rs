@@ -133,7 +133,10 @@ impl Leader {
                     import::handle(ctx, proposer, &mut self.import_parts, token, *import, payload_max);
                 proposed.map(|is_proposed| (!is_proposed).then(|| self.stream_response(ctx)))
             }
-            Request::CreateConsumer { config, action, pedantic } => {
+            Request::CreateConsumer { config, if_new, action, pedantic } => {
+                let config = if_new
+                    .filter(|own| ctx.state.consumers.find(own.effective_name()).is_none())
+                    .unwrap_or(config);
                 self.create_consumer(ctx, token, config, action, pedantic).map(|()| None)
             }
             Request::DeleteConsumer { consumer } => consumers::delete(ctx, proposer, token, &consumer),
@@ -180,7 +183,7 @@ impl Leader {
             Creation::Waits => {
                 self.watchers
                     .waiting
-                    .push_back((token, Request::CreateConsumer { config, action, pedantic }));
+                    .push_back((token, Request::CreateConsumer { config, if_new: None, action, pedantic }));
             }
         }
         Ok(())

@@ -36,9 +36,14 @@ pub(super) fn candidate(state: &ReplicatedState, request: &Request) -> Option<(u
         Request::DeleteConsumer { consumer } => {
             (holder(consumer)?, Request::DeleteConsumer { consumer: consumer.clone() })
         }
-        Request::CreateConsumer { config, action, pedantic } => (
+        Request::CreateConsumer { config, if_new, action, pedantic } => (
             holder(config.effective_name())?,
-            Request::CreateConsumer { config: config.clone(), action: *action, pedantic: *pedantic },
+            Request::CreateConsumer {
+                config: config.clone(),
+                if_new: if_new.clone(),
+                action: *action,
+                pedantic: *pedantic,
+            },
         ),
         _ => return None,
     })

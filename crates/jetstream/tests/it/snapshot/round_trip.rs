@@ -120,7 +120,12 @@ fn consumers_that_an_updated_stream_would_not_admit_are_restored() {
         r#"{"durable_name":"b","ack_policy":"explicit","deliver_subject":"out.b"}"#,
     ] {
         let config = serde_json::from_str(consumer).unwrap();
-        original.request(Request::CreateConsumer { config, action: ConsumerAction::Create, pedantic: false });
+        original.request(Request::CreateConsumer {
+            config,
+            action: ConsumerAction::Create,
+            pedantic: false,
+            if_new: None,
+        });
     }
     original.update(StreamConfig {
         subjects: vec!["out.>".to_owned()],
@@ -144,7 +149,7 @@ fn a_work_queue_whose_consumer_has_lost_its_filter_is_restored() {
         ] {
             let config = json!({"durable_name": name, "ack_policy": "explicit", "filter_subject": filter});
             let config = serde_json::from_value(config).unwrap();
-            original.request(Request::CreateConsumer { config, action, pedantic: false });
+            original.request(Request::CreateConsumer { config, action, pedantic: false, if_new: None });
         }
         original.publish("r.a", "", "job");
         let copy = original.restored(1);

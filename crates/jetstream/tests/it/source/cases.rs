@@ -305,6 +305,7 @@ fn configured_consumer_is_reset_and_acknowledged_once_messages_are_stored() {
             config,
             action: api::jetstream::consumer::ConsumerAction::default(),
             pedantic: false,
+            if_new: None,
         },
     );
     for number in 0..30 {

@@ -488,7 +488,12 @@ impl Network {
             "CREATE" => {
                 let request: CreateConsumerRequest = serde_json::from_slice(&wire.payload).expect("request");
                 let config = Box::new(request.config);
-                Request::CreateConsumer { config, action: ConsumerAction::default(), pedantic: false }
+                Request::CreateConsumer {
+                    config,
+                    action: ConsumerAction::default(),
+                    pedantic: false,
+                    if_new: None,
+                }
             }
             "INFO" => Request::ConsumerInfo { consumer: consumer.into() },
             "RESET" => Request::ResetConsumer { consumer: consumer.into(), sequence: 0 },

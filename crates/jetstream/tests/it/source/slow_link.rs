@@ -36,7 +36,10 @@ fn create_durable(net: &mut Network) {
     let config = r#"{"durable_name":"D","name":"D","deliver_subject":"d","ack_policy":"flow_control",
         "idle_heartbeat":1000000000,"flow_control":true,"max_ack_pending":1000}"#;
     let config = serde_json::from_str(config).unwrap();
-    net.request("O0", Request::CreateConsumer { config, action: ConsumerAction::default(), pedantic: false });
+    net.request(
+        "O0",
+        Request::CreateConsumer { config, action: ConsumerAction::default(), pedantic: false, if_new: None },
+    );
 }
 
 fn occupy(net: &mut Network, seconds: i64) {

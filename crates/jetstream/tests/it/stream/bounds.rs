@@ -159,7 +159,12 @@ fn a_configuration_has_a_size_limit() {
         let filters: Vec<String> = (0..filters).map(|number| format!("s.{number}.*")).collect();
         let config =
             serde_json::from_value(serde_json::json!({"name": "c", "filter_subjects": filters})).unwrap();
-        bench.request(Request::CreateConsumer { config, action: Default::default(), pedantic: false });
+        bench.request(Request::CreateConsumer {
+            config,
+            action: Default::default(),
+            pedantic: false,
+            if_new: None,
+        });
         let Some(Effect::Reply(_, answer)) = bench.settle().pop() else { panic!("no answer") };
         assert_eq!(
             answer.err().map(|error| error.description.contains("maximum allowed is 1114112")),

@@ -17,7 +17,12 @@ fn bench(stream: &str) -> Bench {
 
 pub(crate) fn create(bench: &mut Bench, config: &str) {
     let config = serde_json::from_str(config).unwrap();
-    bench.request(Request::CreateConsumer { config, action: ConsumerAction::default(), pedantic: false });
+    bench.request(Request::CreateConsumer {
+        config,
+        action: ConsumerAction::default(),
+        pedantic: false,
+        if_new: None,
+    });
     bench.settle();
 }
 

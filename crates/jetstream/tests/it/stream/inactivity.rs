@@ -19,6 +19,7 @@ fn bench(deliver_subject: &str) -> Bench {
         config: serde_json::from_str(&config).unwrap(),
         action: ConsumerAction::default(),
         pedantic: false,
+        if_new: None,
     });
     bench.settle();
     bench

@@ -71,7 +71,7 @@ fn consumer_work(bench: &mut Bench, random: &mut Random, unacked: &mut Vec<Bytes
             );
             let config = serde_json::from_str(&text).unwrap();
             let action = ConsumerAction::default();
-            bench.request(Request::CreateConsumer { config, action, pedantic: false });
+            bench.request(Request::CreateConsumer { config, action, pedantic: false, if_new: None });
         }
         1 if random.below(3) == 0 => bench.request(Request::DeleteConsumer { consumer: name.into() }),
         2..=4 => {

@@ -24,7 +24,10 @@ fn request(bench: &mut Bench, request: Request) -> Result<(), u16> {
 
 fn put(bench: &mut Bench, config: Value) -> Result<(), u16> {
     let config = serde_json::from_value(config).unwrap();
-    request(bench, Request::CreateConsumer { config, action: ConsumerAction::default(), pedantic: false })
+    request(
+        bench,
+        Request::CreateConsumer { config, action: ConsumerAction::default(), pedantic: false, if_new: None },
+    )
 }
 
 pub(crate) fn put_worker(bench: &mut Bench, mut config: Value) -> Result<(), u16> {

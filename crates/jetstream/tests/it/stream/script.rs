@@ -129,6 +129,7 @@ fn request(verb: &str, rest: &str) -> Request {
             config: serde_json::from_str(rest).expect(rest),
             action: ConsumerAction::default(),
             pedantic: false,
+            if_new: None,
         },
     }
 }

@@ -272,7 +272,12 @@ fn a_watcher_is_refiltered_in_steps() {
             r#"{{"durable_name":"w","deliver_policy":"last_per_subject","filter_subject":"{filter}"}}"#
         );
         let config = serde_json::from_str(&config).unwrap();
-        bench.request(Request::CreateConsumer { config, action: ConsumerAction::default(), pedantic: false });
+        bench.request(Request::CreateConsumer {
+            config,
+            action: ConsumerAction::default(),
+            pedantic: false,
+            if_new: None,
+        });
         // The leader has listed the initial values before it proposes the creation.
         if pending == 1 {
             begin(&mut bench);

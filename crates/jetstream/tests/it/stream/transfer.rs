@@ -374,7 +374,12 @@ fn a_consumer_waits_at_a_damaged_message_until_it_is_repaired() {
     let mut peer = std::mem::replace(&mut bench.stream, replica.stream);
     bench.stream.lead(&mut bench.world, &mut bench.effects);
     let config = serde_json::from_str(r#"{"durable_name":"c","ack_policy":"explicit"}"#).unwrap();
-    bench.request(Request::CreateConsumer { config, action: ConsumerAction::default(), pedantic: false });
+    bench.request(Request::CreateConsumer {
+        config,
+        action: ConsumerAction::default(),
+        pedantic: false,
+        if_new: None,
+    });
     bench.settle();
     let delivered = |bench: &mut Bench| {
         Vec::from_iter(bench.settle().into_iter().filter_map(|effect| match effect {

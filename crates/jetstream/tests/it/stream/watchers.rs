@@ -44,7 +44,12 @@ fn request_watch(bench: &mut Bench, name: &str, filter: &str, kind: &str) {
         r#"{{"name":"{name}","deliver_policy":"last_per_subject","filter_subject":"{filter}",{kind}}}"#
     );
     let config = serde_json::from_str(&config).unwrap();
-    bench.request(Request::CreateConsumer { config, action: ConsumerAction::default(), pedantic: false });
+    bench.request(Request::CreateConsumer {
+        config,
+        action: ConsumerAction::default(),
+        pedantic: false,
+        if_new: None,
+    });
 }
 
 fn answers(effects: Vec<Effect>) -> Vec<Result<Box<ConsumerInfo>, ApiError>> {
@@ -208,7 +213,12 @@ fn a_watcher_is_created_while_other_consumers_change_in_every_turn() {
     let is_created = (0..100).any(|number| {
         let config = format!(r#"{{"durable_name":"other{number}","ack_policy":"explicit"}}"#);
         let config = serde_json::from_str(&config).unwrap();
-        bench.request(Request::CreateConsumer { config, action: ConsumerAction::default(), pedantic: false });
+        bench.request(Request::CreateConsumer {
+            config,
+            action: ConsumerAction::default(),
+            pedantic: false,
+            if_new: None,
+        });
         answers(turn(&mut bench)).into_iter().any(|info| info.unwrap().name == "c")
     });
     assert!(is_created);

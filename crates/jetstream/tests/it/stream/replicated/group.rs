@@ -53,6 +53,7 @@ impl Group {
             config,
             action: ConsumerAction::default(),
             pedantic: false,
+            if_new: None,
         });
     }
 
