@@ -249,9 +249,10 @@ mod tests {
     #[test]
     fn only_the_jobs_that_a_free_worker_could_get_are_waiting() {
         let of = |jobs: serde_json::Value| {
+            let time = "2026-01-01T00:00:00Z";
             let health = serde_json::json!({"oldest_waiting": 90_000_000_000_i64, "jobs": jobs});
             let queue = Queue::of(
-                &serde_json::from_value(serde_json::json!({"num_pending": 253, "health": health})).unwrap(),
+                &serde_json::from_value(serde_json::json!({"stream_name": "S", "name": "c", "created": time, "ts": time, "num_pending": 253, "health": health})).unwrap(),
             );
             (queue.waiting, queue.age, queue.deliverable(253.0))
         };

@@ -249,6 +249,10 @@ impl Situation<'_> {
     /// It ends with the last job that is being retried.
     fn failing(&self) -> Option<Reason> {
         let Jobs { recent_attempts: attempts, recent_failures: failures, retrying, .. } = *self.jobs;
+        // A few failing jobs matter most for those that they hold back.
+        if retrying.count < FAILURES_MIN && self.held_back().is_some() {
+            return None;
+        }
         let are_most = failures >= FAILURES_MIN
             && failures * 100 >= attempts * FAILING_PERCENT
             && retrying.count + self.health.retrying > 0;

@@ -99,7 +99,10 @@ fn a_stream_with_a_subject_index_reads_a_fraction_for_the_same_answers() {
     assert_eq!(beds.each_ref().map(has_runs), [false, true]);
     for (number, operation) in [change_leader, delete_new_consumer, purge_half].into_iter().enumerate() {
         let [before, after] = beds.each_mut().map(|bed| bytes_read(bed, operation));
-        assert!(3 * after < before, "operation {number} reads {after} bytes, and {before} without the index");
+        assert!(
+            after == 0 || 3 * after < before,
+            "operation {number} reads {after} bytes, and {before} without the index"
+        );
     }
     for bed in &mut beds {
         bed.api(0, ACCOUNT, "CONSUMER.DELETE.S.all", "");

@@ -9,7 +9,7 @@ use crate::time::SECOND;
 
 pub(super) const KEYS: u64 = 3_000;
 /// Enough for the lists of two watchers.
-const WORKING_MEMORY: u64 = 100_000;
+const WORKING_MEMORY: u64 = 70_000;
 const REMEDY: &str = "retry when other watchers have read theirs";
 
 fn cluster() -> Testbed {
@@ -18,12 +18,14 @@ fn cluster() -> Testbed {
     })
 }
 
-/// Creates the stream `S`, and writes every key and then the last one again.
+/// Creates the stream `S`, and writes every key twice in a row, so that the last values form no run.
 pub(super) fn fill_bucket(bed: &mut Testbed, replicas: usize, history: u64) {
     bed.create_stream("S", replicas, json!({"max_msgs_per_subject": history}));
-    (1..=KEYS).for_each(|key| _ = bed.world().publish(0, ACCOUNT, Message::new(format!("S.{key}"), "")));
+    (1..2 * KEYS).for_each(|at| {
+        _ = bed.world().publish(0, ACCOUNT, Message::new(format!("S.{}", at.div_ceil(2)), ""))
+    });
     let ticket = bed.send(0, ACCOUNT, Message::new(format!("S.{KEYS}"), ""));
-    assert_eq!(bed.wait(ticket)["seq"], KEYS + 1);
+    assert_eq!(bed.wait(ticket)["seq"], 2 * KEYS);
 }
 
 fn watcher(name: &str) -> Value {
@@ -88,7 +90,8 @@ fn an_imported_watcher_is_refused_if_its_list_does_not_fit() {
     let mut bed = cluster();
     bed.create_stream("S", 3, json!({"metadata": {"_myelin.staged": "1"}}));
     let time = "2026-01-01T00:00:00Z";
-    let messages = (1..=KEYS).map(|key| json!({"subject": format!("S.{key}"), "seq": key, "time": time}));
+    let messages =
+        (1..=2 * KEYS).map(|at| json!({"subject": format!("S.{}", at.div_ceil(2)), "seq": at, "time": time}));
     let append = json!({"append": {"after": 0, "messages": Vec::from_iter(messages)}});
     assert_eq!(bed.api(0, ACCOUNT, "STREAM.IMPORT.S", append)["error"], Value::Null);
     let [first, .., last] = ["w0", "w1", "w2"].map(|name| {
