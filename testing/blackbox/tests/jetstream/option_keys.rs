@@ -211,7 +211,7 @@ async fn a_setting_without_effect_is_a_problem() {
 
 #[tokio::test]
 async fn a_consumer_that_is_created_right_behind_a_deletion_keeps_no_option_of_the_deleted_one() {
-    let server = crate::jetstream::server(&testkit::Target::myelin()).await;
+    let server = Server::start(&Target::myelin(), CONFIG).await;
     let mut js = JetStream::connect(&server).await;
     js.stream(json!({"name": "S"})).await;
     for name in (0..10).map(|number| format!("c{number}")) {
