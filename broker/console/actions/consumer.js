@@ -192,6 +192,10 @@ export function giveUpButton(context, { stream_name: stream, name, config, deliv
   const ack = '+TERM given up in the console';
   const dead = config.dead_letter_subject;
   const isLost = !dead && retention !== 'limits';
+  const givenUp = async () => {
+    const { dead_letters: letters, health } = await consumerInfo(context.session, stream, name);
+    return (letters?.stored ?? 0) + (letters?.pending ?? 0) + (health?.terminated?.count ?? 0);
+  };
   return actionButton(
     context,
     { icon: 'close', label: 'Give up', subject },
@@ -210,8 +214,10 @@ export function giveUpButton(context, { stream_name: stream, name, config, deliv
       ],
       command: () => natsCommand('request', [subject, ack]),
       run: async () => {
+        // The server also confirms the termination of a finished message.
+        const before = await givenUp();
         await context.session.write(subject, toBytes(ack));
-        return `Gave up on message ${seq}.`;
+        return (await givenUp()) > before ? `Gave up on message ${seq}.` : `Message ${seq} had already finished.`;
       },
     },
   );

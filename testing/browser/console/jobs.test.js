@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
 import { isDeepStrictEqual } from 'node:util';
-import { accessibilityFaults, go, launch, logIn, rewriteResponses, see, visit } from './browser.js';
+import { accessibilityFaults, button, go, launch, logIn, rewriteResponses, see, visit } from './browser.js';
 import { addConsumer, take } from './jobs.js';
 import { api, startSingle, until } from './servers.js';
 import { store } from './shop.js';
@@ -139,4 +139,18 @@ scenario('a push consumer has no list of workers, and says that its subscriber i
   await create('PUSHED', ['a'], { deliver_subject: 'pushed' });
   await go(page, 'streams/PUSHED/consumers/w', 'without a subscriber');
   assert.equal(await page.getByRole('region', { name: 'Workers' }).count(), 0);
+});
+
+scenario('giving up says whether the job had finished meanwhile', async (page) => {
+  await create('ORDERED', ['a', 'a', 'a'], { ordering_key: 'subject' });
+  for (const result of ['Message 1 had already finished.', 'Gave up on message 2.']) {
+    const job = await take(client, 'ORDERED.w');
+    await client.request('$JS.API.CONSUMER.MSG.NEXT.ORDERED.w', '{"no_wait": true}');
+    await go(page, 'streams/ORDERED/consumers/w', 'Give up');
+    await button(page, 'Give up').click();
+    if (result.includes('finished')) await client.request(job.reply ?? '', '+ACK');
+    await button(page.getByRole('dialog'), 'Give up').click();
+    await see(page, result);
+    await go(page, 'streams', 'ORDERED');
+  }
 });

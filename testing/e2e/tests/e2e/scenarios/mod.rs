@@ -5,6 +5,7 @@ mod backup;
 mod ca;
 mod example;
 mod external_metrics;
+mod fair_autoscaling;
 mod gitops;
 mod image;
 mod install;
@@ -154,6 +155,10 @@ pub(crate) const SERIAL: &[Scenario] = &[
     },
     Scenario { name: "long_ordered_workers_scale_0_10_0_while_a_leader_is_deleted", run: ordered::many_keys },
     Scenario { name: "long_the_work_queue_guide_alerts_replays_and_scales", run: work_queue::as_documented },
+    Scenario {
+        name: "long_fair_workers_follow_only_the_jobs_that_can_run",
+        run: fair_autoscaling::one_tenant_fails,
+    },
     Scenario { name: "long_ordered_workers_settle_at_two_for_one_key", run: ordered::one_key },
     Scenario {
         name: "long_mqtt_shared_subscribers_scale_from_zero_and_back",
