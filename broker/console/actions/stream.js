@@ -50,7 +50,7 @@ export function purgeButton(context, { config: { name, deny_purge } }) {
         h(
           'p',
           {},
-          'Purged messages are gone for good, whether or not they were consumed. Their replayed jobs go too, unless you keep the newest messages.',
+          'Purged messages are gone for good, whether or not they were consumed. Their replayed jobs go too, unless the purge keeps newer messages.',
         ),
         field('Only this subject', input('filter', { placeholder: 'All subjects' })),
       ],

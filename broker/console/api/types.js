@@ -85,6 +85,7 @@
  * @property {JobState} waiting
  * @property {JobState} running
  * @property {JobState} retrying
+ * @property {number} given_up
  * @property {number} unknown
  * @property {number} recent_attempts
  * @property {number} recent_failures

@@ -13,7 +13,7 @@ const ID_BYTES: usize = 16;
 /// A longer name is cut.
 const NAME_BYTES_MAX: usize = 128;
 
-/// The consumers of further subjects do not learn that a connection has closed.
+/// The consumers of older subjects do not learn that a connection has closed.
 const PULLED_BYTES_MAX: usize = 4096;
 
 /// The subjects of a connection's pull requests.
@@ -24,11 +24,11 @@ impl PulledSubjects {
     /// Notes the subject of a request, if that is a pull.
     #[inline]
     pub fn note(&mut self, subject: &[u8]) {
-        if is_pull(subject)
-            && !self.0.iter().any(|own| **own == *subject)
-            && self.0.iter().map(|own| own.len()).sum::<usize>() + subject.len() <= PULLED_BYTES_MAX
-        {
+        if is_pull(subject) && !self.0.iter().any(|own| **own == *subject) {
             self.0.push(subject.into());
+            while self.0.iter().map(|own| own.len()).sum::<usize>() > PULLED_BYTES_MAX {
+                self.0.remove(0);
+            }
         }
     }
 

@@ -397,10 +397,11 @@ impl Consumer {
         self.charge_standby(ctx.outside.limits());
     }
 
-    /// Takes over a job of a work queue that a deleted consumer has left unfinished.
-    pub(crate) fn reclaim(&mut self, job: u64) {
-        if self.committed.reclaim(job) {
-            self.on_leader(|leader| leader.handle_reclaimed(job));
+    /// Takes over a job of a work queue that another consumer has left unfinished.
+    pub(crate) fn reclaim(&mut self, job: u64, subject: &[u8]) {
+        let is_wanted = self.filter().matches(subject);
+        if self.committed.reclaim(job, is_wanted) {
+            self.on_leader(|leader| leader.handle_reclaimed(job, is_wanted));
         }
     }
 

@@ -91,24 +91,36 @@ async fn the_jobs_of_a_connection_that_closes_on_any_server_stop_running() {
 }
 
 #[tokio::test]
-async fn a_tenant_moves_to_another_consumer_with_its_waiting_jobs_and_its_running_one_follows_a_deletion() {
+async fn a_tenant_moves_to_another_consumer_and_its_running_job_is_neither_repeated_nor_stranded() {
     let subjects = ["orders.acme.1", "orders.acme.2", "orders.acme.3", "orders.cato.1"];
-    let (_cluster, mut js) = cluster_with_jobs(subjects.map(String::from)).await;
+    let (_cluster, mut js) = cluster_with_jobs([]).await;
     let tier = |name: &str, filters: &[&str]| json!({"durable_name": name, "ack_policy": "explicit", "ack_wait": HOUR, "filter_subjects": filters});
-    js.consumer("ORDERS", tier("free", &["orders.acme.>", "orders.bolt.>"])).await;
-    js.consumer("ORDERS", tier("paid", &["orders.cato.>"])).await;
-    for name in ["free", "paid"] {
-        js.fetch_wait("ORDERS", name, 1).await;
+    for (has_passed, end) in
+        [(true, "CONSUMER.DELETE.ORDERS.free"), (true, "CONSUMER.RESET.ORDERS.free"), (false, "")]
+    {
+        for subject in subjects {
+            js.publish(subject, subject).await;
+        }
+        js.consumer("ORDERS", tier("free", &["orders.acme.>", "orders.bolt.>"])).await;
+        js.consumer("ORDERS", tier("paid", &["orders.cato.>"])).await;
+        let running = js.fetch_wait("ORDERS", "free", 1).await.remove(0);
+        if has_passed {
+            js.fetch_wait("ORDERS", "paid", 1).await;
+        }
+        js.consumer("ORDERS", tier("free", &["orders.bolt.>"])).await;
+        js.consumer("ORDERS", tier("paid", &["orders.acme.>", "orders.cato.>"])).await;
+        if !has_passed {
+            js.request(testkit::jetstream::ack_subject(&running), "", "+ACK").await;
+        }
+        let moved = js.fetch_wait("ORDERS", "paid", 2).await;
+        assert_eq!(Vec::from_iter(moved.iter().map(|job| &job.payload)), subjects[1..3], "{end}");
+        if has_passed {
+            js.ok(end, Value::Null).await;
+            assert_eq!(js.fetch_wait("ORDERS", "paid", 1).await[0].payload, subjects[0], "{end}");
+        }
+        js.ok("CONSUMER.DELETE.ORDERS.paid", Value::Null).await;
+        js.ok("STREAM.PURGE.ORDERS", Value::Null).await;
     }
-    js.consumer("ORDERS", tier("free", &["orders.bolt.>"])).await;
-    assert_eq!(
-        js.consumer("ORDERS", tier("paid", &["orders.acme.>", "orders.cato.>"])).await["num_pending"],
-        2
-    );
-    let moved = js.fetch_wait("ORDERS", "paid", 2).await;
-    assert_eq!(Vec::from_iter(moved.iter().map(|job| &job.payload)), subjects[1..3]);
-    js.ok("CONSUMER.DELETE.ORDERS.free", Value::Null).await;
-    assert_eq!(js.fetch_wait("ORDERS", "paid", 1).await[0].payload, subjects[0]);
 }
 
 #[tokio::test]

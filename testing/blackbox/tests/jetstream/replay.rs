@@ -350,7 +350,7 @@ async fn a_purge_removes_the_replayed_jobs_of_its_subjects() {
     expect(&server, "replay DEAD", 0, "6 dead letters replayed").await;
     js.fetch_wait("WORK", "w", 2).await;
     for (purge, left) in
-        [(json!({"keep": 1}), 6), (json!({"filter": "work.0"}), 3), (json!({"seq": 3}), 2), (json!({}), 0)]
+        [(json!({"keep": 1}), 6), (json!({"filter": "work.0"}), 3), (json!({"seq": 7}), 3), (json!({}), 0)]
     {
         js.ok("STREAM.PURGE.WORK", purge.clone()).await;
         let info = js.ok("CONSUMER.INFO.WORK.w", Value::Null).await;
@@ -361,6 +361,22 @@ async fn a_purge_removes_the_replayed_jobs_of_its_subjects() {
             "{purge}"
         );
     }
+}
+
+#[tokio::test]
+async fn a_purged_replayed_job_keeps_its_ordering_key_until_its_worker_answers() {
+    let Some((server, mut js)) = failed_queue(1).await else { return };
+    let mut ordered = worker();
+    ordered["max_ack_pending_per_subject"] = json!(1);
+    js.consumer("WORK", ordered).await;
+    expect(&server, "replay DEAD", 0, "1 dead letter replayed").await;
+    let running = js.fetch_wait("WORK", "w", 1).await.remove(0);
+    js.ok("STREAM.PURGE.WORK", Value::Null).await;
+    js.publish("work.0", "next").await;
+    let refused = js.request("$JS.API.CONSUMER.MSG.NEXT.WORK.w", "", r#"{"no_wait": true}"#).await;
+    assert!(jetstream::is_status(&refused), "{refused:?}");
+    js.request(jetstream::ack_subject(&running), "", "+ACK").await;
+    assert_eq!(js.fetch_wait("WORK", "w", 1).await[0].payload, "next");
 }
 
 #[tokio::test]

@@ -175,8 +175,8 @@ impl Leader {
         }
     }
 
-    pub(in crate::consumer) fn handle_reclaimed(&mut self, job: u64) {
-        self.working.reclaim(job);
+    pub(in crate::consumer) fn handle_reclaimed(&mut self, job: u64, is_wanted: bool) {
+        self.working.reclaim(job, is_wanted);
     }
 
     pub(in crate::consumer) fn handle_update(

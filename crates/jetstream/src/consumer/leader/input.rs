@@ -19,7 +19,7 @@ impl Leader {
             return;
         }
         let (verb, state) = (Verb::parse(ack.body), self.working.state());
-        let alias = state.alias_of(ack.tokens);
+        let alias = self.working.alias_of(ack.tokens);
         let sequence = alias.unwrap_or(ack.tokens.stream_sequence);
         if ack.tokens.deliveries == u64::from(NO_DELIVERY) && self.working.definition().settings.dead_letters
         {

@@ -139,9 +139,9 @@ impl Leader {
         self.working.give_up_replayed(ctx, reason)
     }
 
-    /// Removes the replayed jobs for whose sequence and subject `is_purged` holds.
-    pub(crate) fn purge_replayed(&mut self, ctx: &Context<'_>, is_purged: impl Fn(u64, &[u8]) -> bool) {
-        self.working.purge_replayed(is_purged, ctx.now());
+    /// Removes the replayed jobs for whose subject `is_purged` holds.
+    pub(crate) fn purge_replayed(&mut self, ctx: &Context<'_>, is_purged: impl Fn(&[u8]) -> bool) {
+        self.working.purge_replayed(ctx, is_purged);
     }
 
     /// The state and report with the uncommitted changes.

@@ -159,9 +159,9 @@ impl Committed {
         self.state.replay(change);
     }
 
-    /// Parks a job that another consumer of the work queue had taken. Returns false if it has no such job.
-    pub(crate) fn reclaim(&mut self, job: u64) -> bool {
-        let is_reclaimed = self.state.reclaim(job);
+    /// See [`State::reclaim`].
+    pub(crate) fn reclaim(&mut self, job: u64, is_wanted: bool) -> bool {
+        let is_reclaimed = self.state.reclaim(job, is_wanted);
         if is_reclaimed {
             self.dirty = true;
             self.report.floor.limit_to(&self.state);

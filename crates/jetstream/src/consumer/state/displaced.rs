@@ -63,6 +63,11 @@ impl Displaced {
         true
     }
 
+    #[inline]
+    pub(crate) fn contains(&self, sequence: u64) -> bool {
+        self.get(sequence).is_some()
+    }
+
     fn get(&self, sequence: u64) -> Option<Wait> {
         self.0.as_ref()?.by_sequence.get(&sequence).copied()
     }

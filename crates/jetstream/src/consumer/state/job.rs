@@ -168,11 +168,12 @@ impl State {
         Some(Change { job, from, to })
     }
 
-    /// Parks a job that another consumer of the work queue had taken. Returns false if it has no such job.
-    pub(crate) fn reclaim(&mut self, job: u64) -> bool {
-        self.state_of(job) == JobState::Absent
-            && self.passed.as_mut().is_some_and(|passed| passed.taken.remove(job))
-            && self.parked.insert(job)
+    /// Stops leaving a job to another consumer of the work queue, and parks it if it is wanted. Returns false if it was not left.
+    pub(crate) fn reclaim(&mut self, job: u64, is_wanted: bool) -> bool {
+        let was_left = self.state_of(job) == JobState::Absent
+            && self.passed.as_mut().is_some_and(|passed| passed.taken.remove(job));
+        self.parked.extend((was_left && is_wanted).then_some(job));
+        was_left
     }
 
     /// Parks the jobs of a replay.

@@ -10,7 +10,7 @@ use store::Timestamp;
 use store::stream::{Error, Message, StreamStore};
 
 use super::exhausted::{ACKED_AND_KEPT, Exhausted};
-use super::passed::Passed;
+use super::passed::{Advance, Passed};
 use super::replays::{ALIAS, Job, Replays, Signer, is_alias};
 use super::sequence_set::SequenceSet;
 use super::sequences::Sequences;
@@ -290,6 +290,12 @@ impl State {
                 || self.exhausted.get(&sequence).is_some_and(|count| *count != ACKED_AND_KEPT)
                 || self.parked.contains(sequence)
                 || self.unapplied.contains(&sequence))
+    }
+
+    /// Whether it is a work queue's consumer whose jobs may have moved to or from another.
+    #[inline]
+    pub(crate) fn shares_queue(&self) -> bool {
+        self.passed.as_ref().is_some_and(|passed| passed.advance == Advance::Never)
     }
 
     /// The memory of its sets of sequences.

@@ -309,12 +309,9 @@ impl Leader {
             }
             self.proposer.pending.skip_to(purge.seq - 1);
         }
-        // A purge that keeps the newest messages keeps the replayed jobs too.
-        if purge.keep == 0 {
-            let is_purged = |sequence: u64, subject: &[u8]| {
-                (purge.seq == 0 || sequence < purge.seq)
-                    && (filter.is_empty() || subject::matches(subject, filter))
-            };
+        // A purge that keeps the newest messages, such as those after the ack floor, keeps the replayed jobs too.
+        if purge.keep == 0 && purge.seq == 0 {
+            let is_purged = |subject: &[u8]| filter.is_empty() || subject::matches(subject, filter);
             let holders = ctx.state.consumers.iter_with_ids().filter(|(_, own)| own.replayed_jobs() > 0);
             for id in Vec::from_iter(holders.map(|(id, _)| id)) {
                 ctx.call_consumer(id, |consumer, ctx| {

@@ -87,6 +87,7 @@ impl ReplicatedState {
             let (start, filter) = (consumer.begin_reset(&*self.store, sequence)?, consumer.filter().clone());
             self.after_search(env, start, Start::step, move |state, env, start| {
                 let (consumers, mut ctx) = state.consumers_mut(env);
+                consumers.bequeath(&mut ctx, id)?;
                 consumers.call(&mut ctx, id, |consumer, ctx| consumer.finish_reset(ctx, start));
                 match unneeded {
                     Unneeded::Remove => state.remove_unneeded(env, filter, 0, Some(id)),
@@ -116,6 +117,7 @@ impl ReplicatedState {
     /// Removes a consumer but keeps its messages, so that its client can create it again.
     pub(super) fn forget_consumer(&mut self, env: &mut Env<'_>, id: u64) -> Result<Outcome, StoreError> {
         let (consumers, mut ctx) = self.consumers_mut(env);
+        consumers.bequeath(&mut ctx, id)?;
         consumers.forget(&mut ctx, id);
         self.release_consumer(env, id)?;
         Ok(Outcome::ConsumerDeleted)
@@ -129,8 +131,8 @@ impl ReplicatedState {
         from: u64,
     ) -> Result<Outcome, StoreError> {
         let (consumers, mut ctx) = self.consumers_mut(env);
+        consumers.bequeath(&mut ctx, id)?;
         if let Some(consumer) = consumers.delete(&mut ctx, id) {
-            consumers.bequeath(&mut ctx, &consumer)?;
             self.remove_unneeded(env, consumer.filter().clone(), from, Some(id))?;
         }
         self.release_consumer(env, id)?;

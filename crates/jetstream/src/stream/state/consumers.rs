@@ -340,20 +340,28 @@ impl Consumers {
         Some(before)
     }
 
-    /// Gives the delivered and unfinished jobs of a work queue's deleted consumer to the one whose filter they have moved to.
-    pub(crate) fn bequeath(&mut self, ctx: &mut Context<'_>, deleted: &Consumer) -> Result<(), StoreError> {
-        let state = deleted.committed().state();
-        let Some(passed) =
-            state.passed.as_ref().filter(|_| ctx.facts.config.retention == Retention::WorkQueue)
+    /// A work queue's consumer is about to forget its deliveries. Its unfinished jobs of earlier filters go to the others.
+    pub(crate) fn bequeath(&mut self, ctx: &mut Context<'_>, id: u64) -> Result<(), StoreError> {
+        let Some(state) = self.get(id).map(|own| own.committed().state()).filter(|own| own.shares_queue())
         else {
             return Ok(());
         };
-        for job in passed.taken.iter().filter(|job| state.needs(*job, false)) {
-            for id in ctx.store.subject_of(job)?.map(|subject| self.wanting(&subject)).unwrap_or_default() {
-                self.call(ctx, id, |consumer, _| consumer.reclaim(job));
-            }
+        let jobs =
+            state.passed.iter().flat_map(|passed| passed.taken.iter()).filter(|job| state.needs(*job, false));
+        let jobs = jobs.map(|job| Ok(ctx.store.subject_of(job)?.map(|subject| (job, subject))));
+        let jobs = jobs.filter_map(Result::transpose).collect::<Result<Vec<_>, StoreError>>()?;
+        if !jobs.is_empty() {
+            self.for_each(ctx, |consumer, _| {
+                jobs.iter().for_each(|(job, subject)| consumer.reclaim(*job, subject))
+            });
         }
         Ok(())
+    }
+
+    /// Whether the consumer of a mirror or source needs this message.
+    pub(crate) fn needs_copy(&self, sequence: u64, subject: &[u8]) -> bool {
+        let mut wanting = self.wanting(subject).into_iter().filter_map(|id| self.get(id));
+        wanting.any(|consumer| consumer.config().is_internal() && consumer.needs(sequence, subject))
     }
 
     fn wants(&self, id: u64, subject: &[u8]) -> bool {

@@ -172,6 +172,9 @@ impl ReplicatedState {
     ) -> Result<(), StoreError> {
         let retention = self.config().retention;
         let ignores_others = retention == Retention::WorkQueue && removal == QueueRemoval::FirstAck;
+        // A job that has moved to another worker's filter is finished for that one too.
+        let waits_only_for_copies =
+            self.consumers.get(id).is_some_and(|own| own.committed().state().shares_queue());
         let (mut done, mut from) = (0, 0);
         self.in_steps(env, move |state, env| {
             while let Some(range) = applied.acked.get(done).filter(|_| retention != Retention::Limits) {
@@ -183,7 +186,14 @@ impl ReplicatedState {
                         return Ok(Progress::Paused);
                     }
                     let Some(subject) = state.store.subject_of(sequence)? else { continue };
-                    if ignores_others || !state.is_needed(sequence, &subject, Some(id)) {
+                    let is_needed = match waits_only_for_copies {
+                        true => {
+                            state.dead_letters.is_held(sequence, Some(id))
+                                || state.consumers.needs_copy(sequence, &subject)
+                        }
+                        false => !ignores_others && state.is_needed(sequence, &subject, Some(id)),
+                    };
+                    if !is_needed {
                         state.remove(env, sequence, RemoveReason::Acked)?;
                     }
                 }

@@ -29,9 +29,10 @@ use crate::consumer::state::job::{Await, Change, Event, JobState};
 use crate::consumer::state::key::Key;
 use crate::consumer::state::passed::{Advance, Passed};
 use crate::consumer::state::progress::{Holder, InitialValues, State};
-use crate::consumer::state::replays::{ReplayChange, original};
+use crate::consumer::state::replays::{ALIAS, ReplayChange};
 use crate::consumer::state::report::Report;
 use crate::consumer::state::update::Update;
+use crate::consumer::subjects::AckTokens;
 use crate::version::Feature;
 use crate::waiting::SET_COPIES;
 
@@ -215,21 +216,21 @@ impl WorkingCopy {
     }
 
     /// Follows [`Committed::reclaim`].
-    pub(super) fn reclaim(&mut self, job: u64) {
-        if self.state.reclaim(job) {
+    pub(super) fn reclaim(&mut self, job: u64, is_wanted: bool) {
+        if self.state.reclaim(job, is_wanted) && is_wanted {
             self.report.floor.limit_to(&self.state);
             (self.scheduler, self.is_ready) =
                 (Scheduler::new(&self.definition.settings, &self.displaced), true);
         }
     }
 
-    /// Removes the replayed jobs that a purge of these subjects and sequences would remove from the stream.
-    pub(super) fn purge_replayed(&mut self, is_purged: impl Fn(u64, &[u8]) -> bool, now: Timestamp) {
+    /// Removes the replayed jobs of purged subjects.
+    pub(super) fn purge_replayed(&mut self, ctx: &Context<'_>, is_purged: impl Fn(&[u8]) -> bool) {
+        let now = ctx.now();
         let jobs =
             self.state.replays().into_iter().flat_map(|own| own.jobs().values()).map(|job| &job.message);
-        for message in
-            Vec::from_iter(jobs.filter(|own| is_purged(original(own.sequence), &own.subject)).cloned())
-        {
+        for message in Vec::from_iter(jobs.filter(|own| is_purged(&own.subject)).cloned()) {
+            self.displace(ctx, message.sequence, Some(&message.subject));
             self.unpark(&message, now);
             self.apply(message.sequence, &Event::Ack, None);
             self.journal.record(Operation::Acked { first: message.sequence, count: 1 }, now);
@@ -240,10 +241,24 @@ impl WorkingCopy {
         self.state.initial = initial.map(Box::new);
     }
 
+    /// The alias of the replayed job that an ack is for. That may have been purged while it ran.
+    #[inline]
+    pub(super) fn alias_of(&self, ack: AckTokens) -> Option<u64> {
+        self.state
+            .alias_of(ack)
+            .or_else(|| Some(ALIAS | ack.stream_sequence).filter(|own| self.displaced.contains(*own)))
+    }
+
     /// Follows an applied replay.
     pub(super) fn replay(&mut self, change: &ReplayChange) {
         let messages = || change.jobs.iter().map(|job| &job.message);
-        messages().for_each(|own| _ = self.apply(own.sequence, &Event::Remove, Some(own.into())));
+        for own in messages() {
+            // An earlier replay of the job may have been purged while it ran.
+            if self.displaced.remove(own.sequence) {
+                self.scheduler.iter_mut().for_each(|all| all.release(own.sequence));
+            }
+            self.apply(own.sequence, &Event::Remove, Some(own.into()));
+        }
         self.state.replay(change);
         for own in messages() {
             self.follow(
