@@ -38,6 +38,7 @@ pub(crate) use link::LinkSpeed;
 pub(crate) use network::Outage;
 pub(crate) use server::Server;
 pub(crate) use sites::{LEAF, is_super_cluster};
+pub(crate) use turn_reads::turn_work;
 pub(crate) use world::{Conditions, World, server_name};
 
 /// A run with more events than this is in a busy loop.

@@ -11,6 +11,7 @@ use jetstream::request::{HealthDetail, Request};
 use serde_json::{Value, json};
 
 use super::{Case, Dimension};
+use crate::cluster::turn_work;
 use crate::message::{ACCOUNT, Message};
 use crate::testbed::{KIB, MIB, Testbed};
 use crate::time::{SECOND, api_time};
@@ -62,7 +63,7 @@ impl Setup {
             (config.block_bytes, config.wal.segment_bytes) = (BYTES as u32, BYTES);
             (config.checkpoint_bytes, config.inflight_bytes_max) = (BYTES / 2, BYTES);
             config.open_bytes_max = 4 * BYTES;
-            settings.working_memory = 4 * MIB as u64;
+            (settings.working_memory, settings.limits.turn_work) = (4 * MIB as u64, turn_work(config));
         });
         Self::new(bed, case, factor)
     }
@@ -72,7 +73,7 @@ impl Setup {
         let bed = Testbed::with(3, 1, |config, settings| {
             (config.block_bytes, config.checkpoint_bytes) = (16 << 10, 64 << 10);
             config.open_bytes_max = 128 << 10;
-            settings.working_memory = 8 * MIB as u64;
+            (settings.working_memory, settings.limits.turn_work) = (8 * MIB as u64, turn_work(config));
         });
         let fields = json!({
             "allow_direct": true, "allow_rollup_hdrs": true, "allow_msg_ttl": true,

@@ -10,6 +10,7 @@ use store::disk::{Disk, Open};
 use store::stream::Pass;
 
 use super::testbed::{KIB, Testbed};
+use crate::cluster::turn_work;
 use crate::message::{ACCOUNT, Message};
 use crate::time::{MILLISECOND, SECOND};
 
@@ -39,8 +40,7 @@ fn publish_round(bed: &mut Testbed) {
 fn filled(has_runs: bool) -> Testbed {
     let mut bed = Testbed::with(3, 1, |config, settings| {
         (config.block_bytes, config.checkpoint_bytes) = (32 << 10, 128 << 10);
-        // The turn is as much smaller than the default as the blocks are.
-        (settings.working_memory, settings.limits.turn_work) = (2048 * KIB as u64, 128);
+        (settings.working_memory, settings.limits.turn_work) = (2048 * KIB as u64, turn_work(config));
     });
     for server in bed.cluster.servers.iter().filter(|_| !has_runs) {
         server.disk.inject(Rule::new(Operation::Create, Effect::Fail(EIO)).at(".run"));
