@@ -397,6 +397,11 @@ impl Consumer {
         self.charge_standby(ctx.outside.limits());
     }
 
+    /// See [`Committed::note_taken`].
+    pub(crate) fn note_taken(&mut self, job: u64) {
+        self.committed.note_taken(job);
+    }
+
     /// Takes over a job of a work queue that another consumer has left unfinished.
     pub(crate) fn reclaim(&mut self, job: u64, subject: &[u8]) {
         let is_wanted = self.filter().matches(subject);

@@ -175,6 +175,13 @@ impl Leader {
         }
     }
 
+    /// Prepares a work queue's worker for the jobs of another that is about to be deleted.
+    pub(crate) fn share_queue(&mut self, ctx: &Context<'_>) {
+        if self.working.is_queue_worker(ctx) {
+            self.working.remember_passed(ctx);
+        }
+    }
+
     pub(in crate::consumer) fn handle_reclaimed(&mut self, job: u64, is_wanted: bool) {
         self.working.reclaim(job, is_wanted);
     }

@@ -188,6 +188,11 @@ impl Proposer {
         command: &Command<'_>,
         token: Option<Token>,
     ) {
+        if matches!(command, Command::DeleteConsumer { .. }) && ctx.state.keeps_finished_jobs() {
+            let (consumers, mut ctx) = ctx.consumers();
+            consumers
+                .for_each(&mut ctx, |consumer, ctx| consumer.on_leader(|leader| leader.share_queue(ctx)));
+        }
         self.propose_consumer_states(ctx);
         self.propose(ctx, command, PendingCommand::ConsumerChange(token));
         // These commands remove only messages that match the current filter, which those of dead letters may not.

@@ -134,6 +134,7 @@ impl ReplicatedState {
         consumers.bequeath(&mut ctx, id)?;
         if let Some(consumer) = consumers.delete(&mut ctx, id) {
             self.remove_unneeded(env, consumer.filter().clone(), from, Some(id))?;
+            self.pass_on_finished_jobs(env, &consumer)?;
         }
         self.release_consumer(env, id)?;
         if self.config().retention == Retention::Interest && self.consumers.is_empty() {
@@ -142,6 +143,28 @@ impl ReplicatedState {
         }
         self.checkpoints.mark(Unsaved::Metadata);
         Ok(Outcome::ConsumerDeleted)
+    }
+
+    /// Whether it is a work queue that keeps finished jobs until its mirrors and sources have them.
+    pub(crate) fn keeps_finished_jobs(&self) -> bool {
+        self.config().retention == Retention::WorkQueue && self.consumers.counted() < self.consumers.len()
+    }
+
+    /// Tells the other workers which of those jobs a deleted one has finished.
+    fn pass_on_finished_jobs(&mut self, env: &mut Env<'_>, deleted: &Consumer) -> Result<(), StoreError> {
+        if !self.keeps_finished_jobs() || !deleted.committed().state().shares_queue() {
+            return Ok(());
+        }
+        let (filter, state) = (deleted.filter().clone(), deleted.committed().state().clone());
+        let taken = state.passed.iter().flat_map(|passed| passed.taken.iter());
+        taken.filter(|job| !state.needs(*job, false)).for_each(|job| self.consumers.note_taken(job));
+        self.remove_matching(env, filter, 0..=state.delivered.stream, move |stream, job, _| {
+            stream.store.meter().spend(stream.consumers.len() as u64);
+            if !state.needs(job, false) {
+                stream.consumers.note_taken(job);
+            }
+            false
+        })
     }
 
     /// Removes a consumer with the messages that were kept only for it. The last one takes all that match.

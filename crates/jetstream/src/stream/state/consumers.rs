@@ -358,6 +358,11 @@ impl Consumers {
         Ok(())
     }
 
+    /// A deleted consumer of a work queue has finished this job.
+    pub(crate) fn note_taken(&mut self, job: u64) {
+        self.slots.values_mut().for_each(|slot| slot.consumer.note_taken(job));
+    }
+
     /// Whether the consumer of a mirror or source needs this message.
     pub(crate) fn needs_copy(&self, sequence: u64, subject: &[u8]) -> bool {
         let mut wanting = self.wanting(subject).into_iter().filter_map(|id| self.get(id));

@@ -243,3 +243,29 @@ fn deleting_a_reader_removes_the_jobs_that_it_held_but_not_those_that_a_reset_ha
         assert_eq!(bench.stream.state().messages, if reset_to.is_some() { 3 } else { 0 }, "{reset_to:?}");
     }
 }
+
+#[test]
+fn a_wider_filter_gets_the_unfinished_jobs_of_a_deleted_worker_but_none_that_only_waits_for_a_source() {
+    let mut bench = Bench::with(r#""retention":"workqueue""#);
+    put_source(&mut bench, "inbox").unwrap();
+    put_worker(&mut bench, json!({"filter_subject": "s.x"})).unwrap();
+    put(&mut bench, json!({"durable_name": "other", "ack_policy": "explicit", "filter_subject": "s.y"}))
+        .unwrap();
+    ["s.x", "s.x", "s.x", "s.y"]
+        .into_iter()
+        .for_each(|subject| bench.publish(subject, Bytes::new(), Bytes::new(), None));
+    bench.settle();
+    fetch(&mut bench)[..2].iter().for_each(|job| bench.ack(job, None, b""));
+    let reply = Bytes::from_static(b"p");
+    let pull = Incoming { subject: b"", reply: Some(&reply), headers: b"", payload: b"1" };
+    bench.stream.step(&mut bench.world, &mut bench.effects, Input::Pull("other", pull));
+    bench.settle();
+    assert_eq!(bench.stream.consumer("other").unwrap().delivered().stream, 4);
+
+    request(&mut bench, Request::DeleteConsumer { consumer: "c".into() }).unwrap();
+    put(&mut bench, json!({"durable_name": "other", "ack_policy": "explicit", "filter_subject": "s.*"}))
+        .unwrap();
+    let other = bench.stream.consumer("other").unwrap();
+    assert_eq!([1, 2, 3].map(|job| other.needs(job, b"s.x")), [false, false, true]);
+    assert_eq!(bench.replayed().view().digest(), bench.stream.view().digest());
+}
