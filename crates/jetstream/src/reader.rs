@@ -25,12 +25,14 @@ struct Waits {
     latest: Option<Arc<ColdRead>>,
     /// The next query must not even pause.
     is_urgent: bool,
+    /// The [turn](store::stream::Meter::turn) in which the query has paused.
+    paused_in: Option<u64>,
 }
 
 impl Reader {
     /// For one read whose caller needs the result at once.
     pub(crate) fn blocking() -> Self {
-        Self(Some(Box::new(Waits { count: WAITS_MAX, latest: None, is_urgent: true })))
+        Self(Some(Box::new(Waits { count: WAITS_MAX, is_urgent: true, ..Waits::default() })))
     }
 
     /// Whether the data of the last attempt is still being loaded.
@@ -157,7 +159,7 @@ impl Reader {
         result
     }
 
-    /// Attempts a query that may pause.
+    /// Attempts a query that may pause. Each attempt can read a whole index, so one that has paused waits for the next turn.
     #[inline]
     fn poll<T>(
         &mut self,
@@ -165,10 +167,14 @@ impl Reader {
         effects: &mut Effects,
         query: impl FnOnce(&dyn StreamStore) -> Result<Poll<T>, Error>,
     ) -> Poll<Result<T, Error>> {
+        let meter = store.meter();
+        if self.0.as_ref().is_some_and(|waits| waits.paused_in == Some(meter.turn())) && meter.end_step() {
+            return Poll::Pending;
+        }
         let result =
             ready!(pending_if_cold(self.read(store, effects, Priority::Foreground, |store| query(*store))))?;
         if result.is_pending() {
-            self.0 = Some(Box::default());
+            self.0 = Some(Box::new(Waits { paused_in: Some(meter.turn()), ..Waits::default() }));
         }
         result.map(Ok)
     }

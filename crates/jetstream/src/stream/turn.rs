@@ -56,7 +56,7 @@ impl Stream {
         if let Some(leader) = leader {
             run(may_send, &mut |ctx| leader.turn(ctx));
         }
-        self.state.store.meter().limit(u64::MAX);
+        self.state.store.meter().end_turn();
         self.state.store.end_reads();
         has_more
     }

@@ -21,6 +21,7 @@ pub struct Meter {
     /// The value of `spent` at which the caller's step ends.
     step_end: Cell<u64>,
     ignores_store: Cell<bool>,
+    turn: Cell<u64>,
 }
 
 /// Whether a query pauses when the meter is spent.
@@ -38,7 +39,12 @@ pub(crate) fn unpaused<T>(result: Poll<T>) -> T {
 
 impl Default for Meter {
     fn default() -> Self {
-        Self { spent: Cell::new(0), step_end: Cell::new(u64::MAX), ignores_store: Cell::new(false) }
+        Self {
+            spent: Cell::new(0),
+            step_end: Cell::new(u64::MAX),
+            ignores_store: Cell::new(false),
+            turn: Cell::new(0),
+        }
     }
 }
 
@@ -65,6 +71,26 @@ impl Meter {
     pub fn limit(&self, work: u64) {
         self.step_end.set(self.spent.get().saturating_add(work));
         self.ignores_store.set(false);
+    }
+
+    /// The number of turns that have ended.
+    pub fn turn(&self) -> u64 {
+        self.turn.get()
+    }
+
+    /// Removes the limit, and lets the queries continue that have paused in this turn.
+    pub fn end_turn(&self) {
+        self.limit(u64::MAX);
+        self.turn.update(|turn| turn + 1);
+    }
+
+    /// Spends the rest of the step. Returns false if it has no limit.
+    pub fn end_step(&self) -> bool {
+        let is_limited = self.step_end.get() < u64::MAX;
+        if is_limited {
+            self.spend(self.left_in_step());
+        }
+        is_limited
     }
 
     /// Until the next [`Self::limit`], counts only what is passed to [`Self::spend`], so a slow disk ends no step.

@@ -263,7 +263,7 @@ impl Harness {
         let more = self.with(|consumer, ctx| {
             ctx.store.meter().limit(budget);
             let more = consumer.deliver(ctx);
-            ctx.store.meter().limit(u64::MAX);
+            ctx.store.meter().end_turn();
             more
         });
         let mut command = BytesMut::new();

@@ -32,7 +32,7 @@ pub(crate) struct Maintenance {
 
 impl Maintenance {
     pub(crate) fn due(&self) -> Duration {
-        self.due
+        if self.scrub.is_paused { Duration::ZERO } else { self.due }
     }
 
     pub(crate) fn peer_came_online(&mut self) {

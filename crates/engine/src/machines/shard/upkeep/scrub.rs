@@ -28,6 +28,8 @@ pub(crate) struct Scrub {
     passes: VecDeque<(GroupId, ScrubCursor)>,
     bytes_left: usize,
     streams_left: usize,
+    /// The last step has used up its turn, and the next turn continues it.
+    pub(super) is_paused: bool,
     /// When the replicated streams begin their next passes, and when the others do.
     replicated_due: Duration,
     sole_due: Option<Duration>,
@@ -77,6 +79,7 @@ impl Scrub {
 
     /// Verifies the rest of this round's share, as far as it is in the page cache.
     pub(crate) fn advance(&mut self, replicas: &mut Replicas) {
+        self.is_paused = false;
         while self.bytes_left > 0
             && self.streams_left > 0
             && let Some((group, cursor)) = self.passes.front_mut().filter(|(_, cursor)| !cursor.is_waiting())
@@ -101,7 +104,7 @@ impl Scrub {
                 is_done
             });
             if is_done == Some(Poll::Pending) {
-                replicas.cx.agenda.unfinished.insert(*group);
+                self.is_paused = true;
                 return;
             } else if is_done != Some(Poll::Ready(false)) {
                 self.passes.pop_front();
