@@ -125,7 +125,8 @@ impl Planted {
                 message.body = text(&message.body).replace(from, to).into()
             }
             (Some(Plant::RequestFaked(prefix)), Some(reply)) if message.to.starts_with(prefix) => {
-                let body = if prefix == DEAD_LETTERS { r#"{"stream":"DEAD","seq":1}"# } else { "{}" };
+                let body =
+                    if prefix == DEAD_LETTERS { r#"{"stream":"DEAD","seq":1,"kept":true}"# } else { "{}" };
                 *message = Message::new(reply, body);
             }
             (Some(Plant::LettersFaked), Some(reply))
