@@ -64,8 +64,8 @@ struct ReadCursor {
     slice: Option<(u64, RangeInclusive<u64>, Arc<Index>)>,
     /// Block, chunk and content. The position outlasts the content, and identifies a sequential reader.
     chunk: Option<(u64, u32, Option<Bytes>)>,
-    /// Block and chunk of the last record that was read by itself.
-    single: Option<(u64, u32)>,
+    /// Block, chunk and range of the last record that was read by itself.
+    single: Option<(u64, u32, Range<usize>)>,
 }
 
 /// The blocks of one stream.

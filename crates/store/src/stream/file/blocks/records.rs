@@ -5,11 +5,15 @@ use bytes::Bytes;
 use super::block::{Block, IndexLocation};
 use super::{Blocks, READ_AHEAD};
 use crate::disk;
-use crate::stream::file::files::cache::{Cached, Miss, Part, Segment};
-use crate::stream::file::format::chunk::{HEADER, decode_chunk};
+use crate::stream::file::files::cache::{ADMISSION_COST, Cached, Miss, Part, Segment};
+use crate::stream::file::format::chunk::{CHUNK_BYTES, HEADER, decode_chunk};
 use crate::stream::file::format::layout::{ChunkRef, Layout};
 use crate::stream::file::format::record;
 use crate::stream::{Error, Message};
+
+/// Two records of a chunk with more bytes between them are no sign of a sequential reader. They may be those of two
+/// readers, and a single reader with such gaps misses the chunk too rarely for the cache to admit it.
+const SEQUENTIAL_GAP_MAX: usize = CHUNK_BYTES / ADMISSION_COST as usize;
 
 /// A record's range in its chunk. A chunk's decoded length is checked against the index, so slicing is safe.
 #[derive(Debug, Clone, Copy)]
@@ -124,7 +128,7 @@ impl Blocks {
                     Ok(bytes) => return Ok(Some(bytes)),
                     Err(error) => Err(error),
                 },
-                (_, segment) => self.read_chunks(block, layout, number, segment),
+                (_, segment) => self.read_chunks(block, layout, span, segment),
             }
         };
         match found {
@@ -151,23 +155,27 @@ impl Blocks {
     fn is_scattered(&self, block: u64, layout: &Layout, span: RecordSpan) -> bool {
         let chunk = layout.chunks[span.chunk as usize];
         let plain = self.shared.chunk_codec(block).is_plain(chunk.stored, layout.chunk_length(span.chunk));
-        plain
-            && !self.is_sequential(block, layout.first_chunk + span.chunk)
-            && span.end - span.start < chunk.stored as usize
+        plain && !self.is_sequential(block, layout, span) && span.end - span.start < chunk.stored as usize
     }
 
-    /// Whether the last read was of a record in this chunk, or of the chunk before it.
-    fn is_sequential(&self, block: u64, chunk: u32) -> bool {
+    /// Whether the last read was of a record near this one, or of the chunk before it.
+    fn is_sequential(&self, block: u64, layout: &Layout, span: RecordSpan) -> bool {
         let cursor = self.cursor.borrow();
         let next = cursor.chunk.as_ref().map(|(block, last, _)| (*block, last + 1));
-        [cursor.single, next].contains(&Some((block, chunk)))
+        let place = (block, layout.first_chunk + span.chunk);
+        next == Some(place)
+            || cursor.single.as_ref().is_some_and(|(block, chunk, last)| {
+                let gap = last.start.max(span.start).saturating_sub(last.end.min(span.end));
+                (*block, *chunk) == place && gap <= SEQUENTIAL_GAP_MAX
+            })
     }
 
     fn read_single(&self, block: u64, layout: &Layout, span: RecordSpan) -> Result<Bytes, Unreadable> {
         let chunk = layout.chunks[span.chunk as usize];
         let offset = u64::from(chunk.at) + HEADER as u64 + span.start as u64;
         let record = self.read_block(block, (offset, span.end - span.start), 0)?;
-        self.cursor.borrow_mut().single = Some((block, layout.first_chunk + span.chunk));
+        self.cursor.borrow_mut().single =
+            Some((block, layout.first_chunk + span.chunk, span.start..span.end));
         Ok(record)
     }
 
@@ -176,15 +184,15 @@ impl Blocks {
         &self,
         block: &Block,
         layout: &Layout,
-        number: u32,
+        span: RecordSpan,
         segment: Segment,
     ) -> Result<Bytes, Unreadable> {
+        let number = span.chunk;
         let first = layout.chunks[number as usize];
         let whole = |chunk: &ChunkRef| chunk.stored + HEADER as u32;
         let mut length = whole(&first);
         let mut count = 1;
-        let length_max =
-            if self.is_sequential(block.meta.number, layout.first_chunk + number) { READ_AHEAD } else { 0 };
+        let length_max = if self.is_sequential(block.meta.number, layout, span) { READ_AHEAD } else { 0 };
         for chunk in &layout.chunks[number as usize + 1..] {
             if chunk.stored == 0 || chunk.at != first.at + length || length + whole(chunk) > length_max {
                 break;

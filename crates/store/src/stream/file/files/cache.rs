@@ -29,7 +29,7 @@ const PROBATION_DIVISOR: usize = 32;
 /// It holds a few chunks even in a small cache.
 const PROBATION_BYTES_MIN: usize = 1 << 20;
 /// A chunk is admitted to the main segment once its misses have cost this much. See [`Miss`].
-const ADMISSION_COST: u32 = 16;
+pub(crate) const ADMISSION_COST: u32 = 16;
 /// Misses are remembered for one chunk per this many bytes of cache, so a working set that cannot fit is not
 /// admitted.
 const BYTES_PER_MISS: usize = 64 << 10;
