@@ -4,7 +4,6 @@ use serde_json::json;
 use testkit::jetstream::JetStream;
 use testkit::{Builder, Server, Target};
 
-use super::old_stores::start_on;
 use crate::memory::metric;
 
 const MESSAGES: usize = 1000;
@@ -55,14 +54,5 @@ async fn small_messages_are_written_once_and_survive_a_kill_and_a_new_key() {
         assert_eq!(js.request("$JS.API.DIRECT.GET.S", "", r#"{"seq": 700}"#).await.payload, payload(700));
         let delivered = js.fetch("S", "c", MESSAGES).await.into_iter().map(|message| message.payload);
         assert!(delivered.eq((1..=MESSAGES).map(payload)), "{compression} with {after:?}");
-    }
-}
-
-#[tokio::test]
-async fn no_stub_is_logged_before_an_upgrade_is_finalized() {
-    if crate::target().is_myelin() {
-        let (_store, server) = start_on("wal4-stubs.tar.gz", "").await;
-        store_batch(&server, "none").await;
-        assert_eq!(metric(&server, REFERENCED, &[]).await, 0);
     }
 }

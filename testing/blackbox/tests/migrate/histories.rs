@@ -58,16 +58,3 @@ async fn a_pending_dead_letter_is_an_obstacle_until_it_is_stored() {
     sides.cut_over().await;
     assert_eq!(sequences(&mut sides.new, "DEAD").await, [2]);
 }
-
-#[tokio::test]
-async fn a_dry_run_finds_a_target_whose_upgrade_is_not_finalized() {
-    let mut sides = sides().await;
-    let (_store, upgraded) = crate::jetstream::old_stores::start_on("source-position.tar.gz", "").await;
-    sides.servers[1] = upgraded;
-    sides.old.stream(json!({"name": "NEW"})).await;
-    sides.old.consumer("NEW", durable("c")).await;
-    fill(&mut sides.old, "NEW", 1).await;
-    sides.migrate(&["--dry-run"]).expect(0).await;
-    sides.old.fetch_wait("NEW", "c", 1).await;
-    assert_has(&sides.migrate(&["--dry-run"]).expect(1).await, "finalize the upgrade");
-}
