@@ -136,7 +136,8 @@ async fn held_back_messages_stop_at_the_bound_and_are_still_delivered() {
     let mut server = start(MEMORY).await;
     let mut client = JetStream::connect(&server).await;
     fill(&mut client, MANY / 2).await;
-    let ordered = json!({"myelin.dev/ordering-key": "subject"});
+    // Only with a header as its key does each held message take memory of its own.
+    let ordered = json!({"myelin.dev/ordering-key": "header:Key"});
     client.consumer("S", json!({"durable_name": "HOG", "ack_policy": "explicit", "metadata": ordered})).await;
     let mut worker = testkit::Client::ready(&server).await;
     worker.subscribe("jobs", "1").await;

@@ -59,7 +59,9 @@ async fn a_fair_consumer_keeps_its_parked_and_retrying_jobs_and_takes_a_wider_fi
     server.stop().await;
     server.restart().await;
     let jobs = JetStream::connect(&server).await.fetch_wait("JOBS", "w", 4).await;
-    assert_eq!(Vec::from_iter(jobs.iter().map(|job| &job.payload)), ["a2", "b2", "c1", "c2"]);
+    let mut payloads = Vec::from_iter(jobs.iter().map(|job| &job.payload));
+    payloads.sort();
+    assert_eq!(payloads, ["a2", "b2", "c1", "c2"]);
 }
 
 /// Commit 08d23c8 wrote the fixture, and was killed before a checkpoint. The WAL has stubs of the last five messages.

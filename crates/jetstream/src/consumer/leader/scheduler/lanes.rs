@@ -21,6 +21,8 @@ pub(super) struct Lane {
     pub(super) occupied: usize,
     /// The pending ones among them.
     pub(super) pending: usize,
+    /// The job that was the last to occupy it.
+    pub(super) latest: u64,
     pub(super) held: Sequences,
     /// The fairness key of the held jobs, unless the ordering key is a header.
     share: Key,

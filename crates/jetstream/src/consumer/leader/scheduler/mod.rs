@@ -25,6 +25,7 @@ pub(super) use self::unread::Unread;
 use crate::consumer::state::displaced::Displaced;
 use crate::consumer::state::job::{Change, JobState};
 use crate::consumer::state::key::{Key, Keys, key_of, name_of};
+use crate::consumer::state::replays::is_alias;
 use crate::consumer::state::settings::{KEYS_MAX, Settings};
 use crate::waiting::KEYED_BYTES;
 
@@ -162,7 +163,8 @@ impl Scheduler {
         let name = || self.fairness.as_ref().map(|form| name_of(form, source.subject)).unwrap_or_default();
         self.shares.open(keys.share, name);
         if state == JobState::Parked && self.fairness.is_none() && self.lanes.is_busy(keys.lane) {
-            return self.hold_with(job, keys);
+            self.hold_with(job, keys);
+            return self.put_in_order(job, keys.lane);
         }
         self.shares.shift(keys.share, job, JobState::Absent, state);
         if state.is_pending() || self.fairness.is_none() {
@@ -170,10 +172,22 @@ impl Scheduler {
         }
     }
 
+    /// Replays come in any order. A later replayed job that is only next in line goes back behind this one.
+    fn put_in_order(&mut self, job: u64, lane: Key) {
+        let latest = self.lanes.by_key.get(&lane).map_or(0, |own| own.latest);
+        if is_alias(job)
+            && latest > job
+            && let Some(&(keys, JobState::Parked)) = self.active.get(&latest)
+        {
+            self.shift(latest, None);
+            self.hold_with(latest, keys);
+        }
+    }
+
     fn occupy(&mut self, job: u64, keys: Keys, state: JobState) {
         self.active.insert(job, (keys, state));
         self.lanes.change(keys.lane, |lane| {
-            lane.occupied += 1;
+            (lane.occupied, lane.latest) = (lane.occupied + 1, job);
             lane.pending += usize::from(state.is_pending());
         });
     }
