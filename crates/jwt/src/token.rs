@@ -38,7 +38,8 @@ pub enum Error {
     Json(&'static str, String),
     /// The header names another type or algorithm.
     #[error(
-        "JWT header must have typ \"JWT\" and alg \"ed25519-nkey\" or \"ed25519\"; post-quantum keys are not supported"
+        "JWT header must have typ \"JWT\" and alg \"ed25519-nkey\" or \"ed25519\"; post-quantum keys are not supported, \
+         so create the operator with `nsc add operator --alg ed25519`"
     )]
     Header,
     /// The claims have an unknown version.

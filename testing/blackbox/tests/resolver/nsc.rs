@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 use testkit::jwt::payload;
-use testkit::{Client, Cluster, Member, Server, eventually, eventually_ok, tools};
+use testkit::{Builder, Client, Cluster, Member, Server, eventually, eventually_ok, tools};
 
 use crate::target;
 
@@ -71,9 +71,18 @@ fn has_account(directory: &Path, creds: &str) -> bool {
 }
 
 #[tokio::test]
+async fn an_operator_with_the_default_keys_of_nsc_is_refused_with_the_remedy() {
+    let Some(nsc) = Nsc::find() else { return };
+    nsc.run("add operator --name acme --sys").await;
+    let config = nsc.run("generate config --mem-resolver").await;
+    let finished = Builder::new(&testkit::Target::myelin()).config(config).args(["-t"]).run().await;
+    assert!(finished.code == Some(1) && finished.stderr.contains("--alg ed25519"), "{}", finished.stderr);
+}
+
+#[tokio::test]
 async fn nsc_pushes_accounts_to_three_servers_and_revokes_a_connected_user() {
     let Some(nsc) = Nsc::find() else { return };
-    nsc.run("add operator --name acme --generate-signing-key --sys").await;
+    nsc.run("add operator --name acme --alg ed25519 --generate-signing-key --sys").await;
     let config = nsc.run("generate config --nats-resolver").await;
     let config =
         config.replace("'./jwt'", "'%DIR%/jwt'").replace("allow_delete: false", "allow_delete: true");
