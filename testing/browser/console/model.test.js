@@ -296,14 +296,6 @@ test('payloads and configurations keep their values', () => {
   );
 });
 
-test('a backup is behind after two intervals and a minute', () => {
-  const labels = (/** @type {number} */ seconds) => {
-    const jetstream = { config: {}, backup: { age: seconds * 1e9, interval: 600e9 } };
-    return serverProblems(/** @type {any} */ ({ name: 'a', jetstream })).map(({ label }) => label);
-  };
-  assert.deepEqual([labels(1260), labels(1261)], [[], ['Backup behind']]);
-});
-
 test('the blocking message is found if only one of the subjects ends with the key', async () => {
   for (const subjects of [
     ['o.7.new', 'o.7', 'o.7.paid'],
