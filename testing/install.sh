@@ -39,6 +39,18 @@ provide() {
   type -P "${@:2}" > /dev/null || from_conda "$@"
 }
 
+# fill_venv PACKAGE==VERSION DIRECTORY: only the package's own program goes into `links`.
+fill_venv() {
+  python3 -m venv "$2" && "$2/bin/pip" install --quiet "$1" && mkdir "$2/links" && ln -s "$2/bin/${1%==*}" "$2/links/"
+}
+
+# from_pypi PROGRAM VERSION: installs the Python package of this name if the program is missing.
+from_pypi() {
+  local directory=$cache/python/$1-$2
+  type -P "$1" > /dev/null && return
+  provide python=3.15 python3 && install_once "$directory" fill_venv "$1==$2" "$directory" && PATH=$directory/links:$PATH
+}
+
 has_node() {
   type -P npm > /dev/null && node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)' 2> /dev/null
 }
@@ -109,8 +121,8 @@ install_for() {
         provide actionlint=1.7.12 actionlint
         provide docker-compose=5.5.1 docker-compose
         from_debian systemd-analyze:systemd luacheck:lua-check
-        provide flake8=7.4.1 flake8
-        provide mypy=2.3.0 mypy
+        from_pypi flake8 7.5.0
+        from_pypi mypy 2.5.0
         has_node || from_conda nodejs=26 node npm npx
         ;;
       console)
