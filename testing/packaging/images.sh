@@ -31,6 +31,8 @@ write_image() {
   local archive=$output/$1.tar program=$2 libraries bytes
   strip --strip-debug -o "$scratch/$program" "$binaries/$program"
   mapfile -t libraries < <(ldd "$scratch/$program" 2> /dev/null | grep -o '/[^ ]*' | sed 's/.*/&=&/')
+  # The loader finds a library outside its default directories only through this index.
+  if [ ${#libraries[@]} -gt 0 ] && [ -e /etc/ld.so.cache ]; then libraries+=(/etc/ld.so.cache=/etc/ld.so.cache); fi
   "$kubenode" image -output "$archive" -name "myelin/$1:$tag" -env PATH=/usr/local/bin:/ "${@:3}" \
     "$scratch/$program=/$program" "$scratch/roots=/etc/ssl/certs/ca-certificates.crt" \
     LICENSE=/licenses/LICENSE "$scratch/licenses=/licenses/THIRD-PARTY-LICENSES" "${libraries[@]}"

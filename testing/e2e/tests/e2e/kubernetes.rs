@@ -152,7 +152,9 @@ impl Kubernetes {
         let program = env::current_exe()?;
         let libraries = command::run(Command::new("ldd").arg(&program), "", CALL_LIMIT)?.success()?;
         let libraries = libraries.split_whitespace().filter(|word| word.starts_with('/'));
-        self.load_program(name, &program, libraries)
+        // The loader finds a library outside its default directories only through this index.
+        let index = Some("/etc/ld.so.cache").filter(|path| Path::new(path).exists());
+        self.load_program(name, &program, libraries.chain(index))
     }
 
     /// Builds the Go program in a directory of the repository, and loads an image of it.
