@@ -172,7 +172,7 @@ async fn work_fairly(language: Language) {
         .await;
     assert_eq!(
         jobs(&mut js).await["keys"][0],
-        json!({"key": "big", "waiting": 298, "running": 2, "retrying": 0})
+        json!({"key": "big", "waiting": 298, "running": 2, "unknown": 0, "retrying": 0})
     );
 }
 
