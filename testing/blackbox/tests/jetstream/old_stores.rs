@@ -60,7 +60,8 @@ async fn a_fair_consumer_keeps_its_parked_and_retrying_jobs_and_takes_a_wider_fi
     server.restart().await;
     let jobs = JetStream::connect(&server).await.fetch_wait("JOBS", "w", 4).await;
     let mut payloads = Vec::from_iter(jobs.iter().map(|job| &job.payload));
-    payloads.sort();
+    // The keys take turns in any order, but the jobs of each keep theirs.
+    payloads.sort_by_key(|payload| payload.chars().next());
     assert_eq!(payloads, ["a2", "b2", "c1", "c2"]);
 }
 
