@@ -123,6 +123,8 @@ install_for() {
         from_debian systemd-analyze:systemd luacheck:lua-check
         from_pypi flake8 7.5.0
         from_pypi mypy 2.5.0
+        # mypy checks the calls into a library only if it finds it.
+        provide_paho
         has_node || from_conda nodejs=26 node npm npx
         ;;
       console)

@@ -7,6 +7,7 @@ import argparse
 import sys
 
 import paho.mqtt.client as mqtt
+from paho.mqtt.enums import CallbackAPIVersion
 
 
 def show(_client: mqtt.Client, _data: None, message: mqtt.MQTTMessage) -> None:
@@ -23,7 +24,7 @@ def main() -> None:
     parser.add_argument("--transport", default="tcp")
     args = parser.parse_args()
 
-    client = mqtt.Client(mqtt.CallbackAPIVersion.VERSION2, args.id, False, transport=args.transport)
+    client = mqtt.Client(CallbackAPIVersion.VERSION2, args.id, False, transport=args.transport)
     client.reconnect_delay_set(1, 1)
     client.on_message = show
     client.connect("127.0.0.1", args.port)
