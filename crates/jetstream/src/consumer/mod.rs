@@ -41,6 +41,7 @@ pub(crate) use state::listing::Listing;
 pub use state::progress::Position;
 pub(crate) use state::replays::{ReplayChange, receipt};
 pub(crate) use state::sequence_set::Size;
+pub(crate) use state::sequences::Sequences;
 pub(crate) use state::settings::{filter_of, is_ordered};
 pub use state::start::Start;
 pub use state::update::Update;
@@ -386,6 +387,11 @@ impl Consumer {
             if committed.initial.is_some() { committed } else { self.view().0 },
             config,
         )
+    }
+
+    /// Like `begin_update`, for a new consumer of a work queue.
+    pub(crate) fn begin_as_worker(&self) -> Update {
+        Update::of_new_worker(self.committed.state(), Arc::clone(self.config()))
     }
 
     /// Applies a configuration whose steps have been taken.

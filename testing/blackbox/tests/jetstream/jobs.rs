@@ -95,9 +95,8 @@ async fn a_tenant_moves_to_another_consumer_and_its_running_job_is_neither_repea
     let subjects = ["orders.acme.1", "orders.acme.2", "orders.acme.3", "orders.cato.1"];
     let (_cluster, mut js) = cluster_with_jobs([]).await;
     let tier = |name: &str, filters: &[&str]| json!({"durable_name": name, "ack_policy": "explicit", "ack_wait": HOUR, "filter_subjects": filters});
-    for (has_passed, end) in
-        [(true, "CONSUMER.DELETE.ORDERS.free"), (true, "CONSUMER.RESET.ORDERS.free"), (false, "")]
-    {
+    let ends = ["CONSUMER.DELETE.ORDERS.free", "CONSUMER.RESET.ORDERS.free", ""];
+    for (has_passed, end) in [true, false].into_iter().flat_map(|own| ends.map(|end| (own, end))) {
         for subject in subjects {
             js.publish(subject, subject).await;
         }
@@ -109,12 +108,12 @@ async fn a_tenant_moves_to_another_consumer_and_its_running_job_is_neither_repea
         }
         js.consumer("ORDERS", tier("free", &["orders.bolt.>"])).await;
         js.consumer("ORDERS", tier("paid", &["orders.acme.>", "orders.cato.>"])).await;
-        if !has_passed {
+        if end.is_empty() {
             js.request(testkit::jetstream::ack_subject(&running), "", "+ACK").await;
         }
         let moved = js.fetch_wait("ORDERS", "paid", 2).await;
         assert_eq!(Vec::from_iter(moved.iter().map(|job| &job.payload)), subjects[1..3], "{end}");
-        if has_passed {
+        if !end.is_empty() {
             js.ok(end, Value::Null).await;
             assert_eq!(js.fetch_wait("ORDERS", "paid", 1).await[0].payload, subjects[0], "{end}");
         }

@@ -161,9 +161,7 @@ impl Committed {
 
     /// Keeps a wider filter from adding a job that another consumer of the work queue has finished.
     pub(crate) fn note_taken(&mut self, job: u64) {
-        if self.state.shares_queue()
-            && let Some(passed) = &mut self.state.passed
-        {
+        if let Some(passed) = &mut self.state.passed {
             self.dirty |= passed.taken.insert(job);
         }
     }

@@ -292,6 +292,16 @@ impl State {
                 || self.unapplied.contains(&sequence))
     }
 
+    /// Whether a job that the position has passed is unfinished, whatever its subject.
+    pub(crate) fn holds(&self, job: u64) -> bool {
+        job <= self.delivered.stream && self.needs(job, false)
+    }
+
+    /// The jobs of a work queue that its filter does not match, and that it or another consumer has delivered.
+    pub(crate) fn taken(&self) -> impl Iterator<Item = u64> {
+        self.passed.iter().filter(|_| self.shares_queue()).flat_map(|passed| passed.taken.iter())
+    }
+
     /// Whether it is a work queue's consumer whose jobs may have moved to or from another.
     #[inline]
     pub(crate) fn shares_queue(&self) -> bool {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig};
 use store::stream::{Error as StoreError, Filter, Matches, Meter, StreamStore};
 
-use super::passed::Advance;
+use super::passed::{Advance, Passed};
 use super::progress::State;
 use super::sequence_set::SequenceSet;
 use super::sequences::Sequences;
@@ -23,17 +23,23 @@ pub struct Update {
 }
 
 /// Finds the passed messages that the new filter adds or drops.
+///
+/// A job of a work queue stays with the consumer that has delivered it. The position passes the last such job of the new filter,
+/// and parks the others before it.
 #[derive(Debug)]
 struct Sweep {
-    old: Filter,
+    /// `None` for a new consumer.
+    old: Option<Filter>,
     new: Filter,
-    /// The patterns that only one of the filters has, each with the sequences that are left.
+    /// Filters with the sequences that are left. The first is the new one, for the messages after `position`.
     searches: Vec<(Filter, RangeInclusive<u64>)>,
-    /// The messages of [`Passed::taken`](super::passed::Passed::taken) that may have left the stream.
-    unchecked: Sequences,
+    /// The jobs that this consumer or another has taken. They may have left the stream.
+    unchecked: Vec<Sequences>,
     parked: Sequences,
     taken: Sequences,
     reach: u64,
+    position: u64,
+    new_position: u64,
     added: Sequences,
     dropped: Sequences,
 }
@@ -41,6 +47,23 @@ struct Sweep {
 impl Sweep {
     /// The most messages of one search.
     const SEARCH_MAX: u64 = 512;
+
+    fn of_new_consumer(state: &State, config: &ConsumerConfig) -> Self {
+        let position = state.delivered.stream;
+        Self {
+            old: None,
+            new: filter_of(config),
+            searches: vec![(filter_of(config), position + 1..=position)],
+            unchecked: Vec::new(),
+            parked: state.parked.clone(),
+            taken: Sequences::default(),
+            reach: position,
+            position,
+            new_position: position,
+            added: Sequences::default(),
+            dropped: Sequences::default(),
+        }
+    }
 
     fn new(present: &ConsumerConfig, state: &State, config: &ConsumerConfig) -> Option<Self> {
         let (last, first_parked) = (state.delivered.stream, state.parked.first());
@@ -54,26 +77,22 @@ impl Sweep {
         let first = first_parked.unwrap_or(u64::MAX).min(reach + 1);
         let dropped =
             only_in(present, config).filter(|_| state.passed.is_some()).map(|filter| (filter, first..=last));
-        Some(Self {
-            old: filter_of(present),
-            new: filter_of(config),
-            searches: added.into_iter().chain(dropped).collect(),
-            unchecked: taken.clone(),
-            parked: state.parked.clone(),
-            taken,
-            reach,
-            added: Sequences::default(),
-            dropped: Sequences::default(),
-        })
+        let (old, unchecked) = (Some(filter_of(present)), vec![taken.clone()]);
+        let mut sweep = Self { old, unchecked, taken, reach, ..Self::of_new_consumer(state, config) };
+        sweep.searches.extend(added.into_iter().chain(dropped));
+        Some(sweep)
     }
 
     /// Returns true when nothing is left.
     fn step(&mut self, store: &dyn StreamStore) -> Result<bool, StoreError> {
-        if let Some(sequence) = self.unchecked.first() {
-            if store.subject_of(sequence)?.is_none() {
-                self.taken.remove(sequence);
+        if let Some(jobs) = self.unchecked.last_mut() {
+            match jobs.first() {
+                Some(job) => {
+                    jobs.remove(job);
+                    self.check_taken(job, store.subject_of(job)?.as_deref());
+                }
+                None => _ = self.unchecked.pop(),
             }
-            self.unchecked.remove(sequence);
             store.meter().spend(Meter::ITEM);
         } else if let Some((filter, range)) = self.searches.last_mut().filter(|(_, range)| !range.is_empty())
         {
@@ -87,11 +106,29 @@ impl Sweep {
         } else {
             self.searches.pop();
         }
-        Ok(self.searches.is_empty() && self.unchecked.is_empty())
+        Ok(self.searches.is_empty())
+    }
+
+    /// Whether the old and the new filter match.
+    fn matches(&self, subject: &[u8]) -> (bool, bool) {
+        (self.old.as_ref().is_some_and(|old| old.matches(subject)), self.new.matches(subject))
+    }
+
+    fn check_taken(&mut self, job: u64, subject: Option<&[u8]>) {
+        match subject.map(|subject| self.matches(subject)) {
+            None => _ = self.taken.remove(job),
+            Some((false, true)) => {
+                self.taken.insert(job);
+                self.new_position = self.new_position.max(job);
+                self.searches[0].1 = self.position + 1..=self.new_position;
+            }
+            Some(_) => {}
+        }
     }
 
     fn examine(&mut self, job: u64, subject: &[u8]) {
-        match (self.old.matches(subject), self.new.matches(subject)) {
+        match self.matches(subject) {
+            (true, true) if job > self.position => _ = self.added.insert(job),
             (false, true) if job > self.reach && !self.taken.contains(job) => _ = self.added.insert(job),
             (true, false) if self.parked.contains(job) => _ = self.dropped.insert(job),
             (true, false) if job > self.reach => _ = self.taken.insert(job),
@@ -138,6 +175,19 @@ impl Update {
         Self { config, refilter, sweep }
     }
 
+    /// The first filter of a work queue's consumer.
+    pub(crate) fn of_new_worker(state: &State, config: Arc<ConsumerConfig>) -> Self {
+        Self { sweep: Some(Sweep::of_new_consumer(state, &config)), config, refilter: None }
+    }
+
+    /// Leaves these jobs to the other consumers of the work queue. It has to precede the steps.
+    pub(crate) fn leave(mut self, jobs: impl Iterator<Item = Sequences>) -> Self {
+        if let Some(sweep) = &mut self.sweep {
+            sweep.unchecked.extend(jobs);
+        }
+        self
+    }
+
     /// Checks messages until the meter is spent. Returns true when none is left.
     pub fn step(&mut self, store: &dyn StreamStore) -> Result<bool, StoreError> {
         while let Some(sweep) = &mut self.sweep
@@ -165,17 +215,6 @@ impl Update {
         &self.config
     }
 
-    pub(crate) fn adds_jobs(&self) -> bool {
-        self.sweep.as_ref().is_some_and(|own| !own.added.is_empty())
-    }
-
-    /// Leaves the jobs to another consumer of the work queue that has delivered them.
-    pub(crate) fn exclude_taken(&mut self, other: &State) {
-        if let (Some(sweep), Some(passed)) = (&mut self.sweep, &other.passed) {
-            sweep.taken.extend(passed.taken.iter().filter(|job| sweep.added.remove(*job)));
-        }
-    }
-
     /// Makes the initial values and the parked jobs those of the new filter. Returns true if it has changed the latter.
     pub(crate) fn refilter(&self, state: &mut State) -> bool {
         if let (Some(initial), Some(refilter)) = (&mut state.initial, &self.refilter) {
@@ -184,7 +223,13 @@ impl Update {
             initial.sequences.clone_from(&refilter.kept);
             initial.sequences.remove_up_to(done);
         }
-        let Some(Sweep { added, dropped, taken, .. }) = &self.sweep else { return false };
+        let Some(Sweep { added, dropped, taken, position, new_position, .. }) = &self.sweep else {
+            return false;
+        };
+        if new_position > position {
+            state.pass(*new_position);
+            state.passed.get_or_insert_with(|| Box::new(Passed::new(0, Advance::Never)));
+        }
         dropped.iter().for_each(|job| _ = state.parked.remove(job));
         let is_new = |job: &u64| !state.pending.contains_key(job) && !state.exhausted.contains_key(job);
         state.parked.extend(added.iter().filter(is_new));

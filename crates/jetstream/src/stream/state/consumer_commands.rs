@@ -37,18 +37,28 @@ impl ReplicatedState {
         };
         let name = name.into();
         self.after_search(env, start, Start::step, move |state, env, start| {
-            let consumer = Consumer::started(name, Arc::new(config), created, &start);
+            let mut consumer = Consumer::started(name, Arc::new(config), created, &start);
             if let Some(listing) = start.into_listing() {
                 state.last_values.keep(listing, &*state.store, env.outside.limits());
             }
-            let (consumers, mut ctx) = state.consumers_mut(env);
-            consumers.insert(&mut ctx, id, consumer);
-            consumers.call(&mut ctx, id, |consumer, ctx| {
-                consumer.on_leader(|leader| leader.skip_to_first_match(ctx))
-            });
-            Ok(())
+            if !state.is_worker(consumer.config()) {
+                return state.insert_consumer(env, id, consumer);
+            }
+            let update = consumer.begin_as_worker().leave(state.jobs_of_others(id));
+            state.after_search(env, update, Update::step, move |state, env, update| {
+                consumer.finish_update(&mut state.consumers_mut(env).1, update);
+                state.insert_consumer(env, id, consumer)
+            })
         })?;
         Ok(Outcome::ConsumerConfigured { id })
+    }
+
+    fn insert_consumer(&mut self, env: &mut Env<'_>, id: u64, consumer: Consumer) -> Result<(), StoreError> {
+        let (consumers, mut ctx) = self.consumers_mut(env);
+        consumers.insert(&mut ctx, id, consumer);
+        consumers
+            .call(&mut ctx, id, |consumer, ctx| consumer.on_leader(|leader| leader.skip_to_first_match(ctx)));
+        Ok(())
     }
 
     /// Changes a consumer's configuration.
@@ -60,9 +70,11 @@ impl ReplicatedState {
         unneeded: Unneeded,
     ) -> Result<Outcome, StoreError> {
         if let Some(consumer) = self.consumers.get(id) {
+            let is_worker = self.is_worker(&config);
+            let update = consumer.begin_update(Arc::new(config));
             self.after_search(
                 env,
-                consumer.begin_update(Arc::new(config)),
+                if is_worker { update.leave(self.jobs_of_others(id)) } else { update },
                 Update::step,
                 move |state, env, update| {
                     let (consumers, mut ctx) = state.consumers_mut(env);
@@ -86,8 +98,8 @@ impl ReplicatedState {
         if let Some(consumer) = self.consumers.get(id) {
             let (start, filter) = (consumer.begin_reset(&*self.store, sequence)?, consumer.filter().clone());
             self.after_search(env, start, Start::step, move |state, env, start| {
+                state.bequeath(env, id)?;
                 let (consumers, mut ctx) = state.consumers_mut(env);
-                consumers.bequeath(&mut ctx, id)?;
                 consumers.call(&mut ctx, id, |consumer, ctx| consumer.finish_reset(ctx, start));
                 match unneeded {
                     Unneeded::Remove => state.remove_unneeded(env, filter, 0, Some(id)),
@@ -116,8 +128,8 @@ impl ReplicatedState {
 
     /// Removes a consumer but keeps its messages, so that its client can create it again.
     pub(super) fn forget_consumer(&mut self, env: &mut Env<'_>, id: u64) -> Result<Outcome, StoreError> {
+        self.bequeath(env, id)?;
         let (consumers, mut ctx) = self.consumers_mut(env);
-        consumers.bequeath(&mut ctx, id)?;
         consumers.forget(&mut ctx, id);
         self.release_consumer(env, id)?;
         Ok(Outcome::ConsumerDeleted)
@@ -130,11 +142,11 @@ impl ReplicatedState {
         id: u64,
         from: u64,
     ) -> Result<Outcome, StoreError> {
+        self.bequeath(env, id)?;
         let (consumers, mut ctx) = self.consumers_mut(env);
-        consumers.bequeath(&mut ctx, id)?;
         if let Some(consumer) = consumers.delete(&mut ctx, id) {
             self.remove_unneeded(env, consumer.filter().clone(), from, Some(id))?;
-            self.pass_on_finished_jobs(env, &consumer)?;
+            self.pass_on_finished_jobs(env, id, &consumer)?;
         }
         self.release_consumer(env, id)?;
         if self.config().retention == Retention::Interest && self.consumers.is_empty() {
@@ -143,28 +155,6 @@ impl ReplicatedState {
         }
         self.checkpoints.mark(Unsaved::Metadata);
         Ok(Outcome::ConsumerDeleted)
-    }
-
-    /// Whether it is a work queue that keeps finished jobs until its mirrors and sources have them.
-    pub(crate) fn keeps_finished_jobs(&self) -> bool {
-        self.config().retention == Retention::WorkQueue && self.consumers.counted() < self.consumers.len()
-    }
-
-    /// Tells the other workers which of those jobs a deleted one has finished.
-    fn pass_on_finished_jobs(&mut self, env: &mut Env<'_>, deleted: &Consumer) -> Result<(), StoreError> {
-        if !self.keeps_finished_jobs() || !deleted.committed().state().shares_queue() {
-            return Ok(());
-        }
-        let (filter, state) = (deleted.filter().clone(), deleted.committed().state().clone());
-        let taken = state.passed.iter().flat_map(|passed| passed.taken.iter());
-        taken.filter(|job| !state.needs(*job, false)).for_each(|job| self.consumers.note_taken(job));
-        self.remove_matching(env, filter, 0..=state.delivered.stream, move |stream, job, _| {
-            stream.store.meter().spend(stream.consumers.len() as u64);
-            if !state.needs(job, false) {
-                stream.consumers.note_taken(job);
-            }
-            false
-        })
     }
 
     /// Removes a consumer with the messages that were kept only for it. The last one takes all that match.

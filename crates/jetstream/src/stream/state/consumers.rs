@@ -9,11 +9,11 @@ use std::sync::{Arc, Weak};
 use api::jetstream::advisory::Action;
 use api::jetstream::consumer::DeliverPolicy;
 use api::jetstream::stream::Retention;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use hashbrown::HashMap;
 use store::Timestamp;
 use store::stream::work::{self, Work};
-use store::stream::{ColdRead, Error as StoreError, Filter, Removed};
+use store::stream::{ColdRead, Filter, Removed};
 use subject::{Sublist, Visitor};
 
 use crate::command::{encode_consumer, encode_queue_consumer};
@@ -309,11 +309,7 @@ impl Consumers {
     }
 
     /// Gives a consumer a new configuration and updates the indexes. Returns its previous filter.
-    pub(crate) fn update(&mut self, ctx: &mut Context<'_>, id: u64, mut update: Update) -> Option<Filter> {
-        if ctx.facts.config.retention == Retention::WorkQueue && update.adds_jobs() {
-            let others = self.iter_with_ids().filter(|(other, _)| *other != id);
-            others.for_each(|(_, other)| update.exclude_taken(other.committed().state()));
-        }
+    pub(crate) fn update(&mut self, ctx: &mut Context<'_>, id: u64, update: Update) -> Option<Filter> {
         let indexed = |consumer: &Consumer| (consumer.filter().clone(), pushed(id, consumer));
         let (before, pushed_before) = self.get(id).map(indexed)?;
         self.call(ctx, id, |consumer, ctx| {
@@ -340,27 +336,22 @@ impl Consumers {
         Some(before)
     }
 
-    /// A work queue's consumer is about to forget its deliveries. Its unfinished jobs of earlier filters go to the others.
-    pub(crate) fn bequeath(&mut self, ctx: &mut Context<'_>, id: u64) -> Result<(), StoreError> {
-        let Some(state) = self.get(id).map(|own| own.committed().state()).filter(|own| own.shares_queue())
-        else {
-            return Ok(());
-        };
-        let jobs =
-            state.passed.iter().flat_map(|passed| passed.taken.iter()).filter(|job| state.needs(*job, false));
-        let jobs = jobs.map(|job| Ok(ctx.store.subject_of(job)?.map(|subject| (job, subject))));
-        let jobs = jobs.filter_map(Result::transpose).collect::<Result<Vec<_>, StoreError>>()?;
-        if !jobs.is_empty() {
-            self.for_each(ctx, |consumer, _| {
-                jobs.iter().for_each(|(job, subject)| consumer.reclaim(*job, subject))
-            });
-        }
-        Ok(())
+    /// A work queue's consumer takes over a job that another has left unfinished.
+    pub(super) fn reclaim(&mut self, ctx: &mut Context<'_>, jobs: &[(u64, Bytes)]) {
+        self.for_each(ctx, |consumer, _| {
+            jobs.iter().for_each(|(job, subject)| consumer.reclaim(*job, subject))
+        });
     }
 
-    /// A deleted consumer of a work queue has finished this job.
-    pub(crate) fn note_taken(&mut self, job: u64) {
-        self.slots.values_mut().for_each(|slot| slot.consumer.note_taken(job));
+    /// See [`Consumer::note_taken`].
+    pub(super) fn note_taken(&mut self, id: u64, job: u64) {
+        self.slots.get_mut(&id).into_iter().for_each(|slot| slot.consumer.note_taken(job));
+    }
+
+    /// Whether a work queue's consumer has this job unfinished from an earlier filter.
+    fn is_left_over(&self, job: u64) -> bool {
+        let mut states = self.refiltered.iter().filter_map(|id| Some(self.get(*id)?.committed().state()));
+        job <= self.refiltered_up_to && states.any(|state| state.shares_queue() && state.holds(job))
     }
 
     /// Whether the consumer of a mirror or source needs this message.
@@ -412,6 +403,9 @@ impl Consumers {
     /// Whether any consumer still needs this message, according to its committed state.
     pub(crate) fn needs(&self, sequence: u64, subject: &[u8]) -> bool {
         let needs = |id: &u64| self.get(*id).is_some_and(|consumer| consumer.needs(sequence, subject));
+        if self.is_left_over(sequence) {
+            return true;
+        }
         if self.slots.len() < TRIE_MIN {
             return self.slots.keys().any(needs);
         }

@@ -29,6 +29,7 @@ mod source_scan;
 mod steps;
 mod subject_limit;
 mod unprocessed;
+mod workers;
 
 use std::sync::Arc;
 

@@ -20,3 +20,4 @@ mod script;
 mod steps;
 mod transfer;
 mod watchers;
+mod workers;

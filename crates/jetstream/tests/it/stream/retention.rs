@@ -13,7 +13,7 @@ use crate::stream::harness::{Bench, block};
 
 const SECOND: i64 = 1_000_000_000;
 
-fn request(bench: &mut Bench, request: Request) -> Result<(), u16> {
+pub(crate) fn request(bench: &mut Bench, request: Request) -> Result<(), u16> {
     bench.request(request);
     let answer = bench.settle().into_iter().find_map(|effect| match effect {
         Effect::Reply(_, answer) => Some(answer.as_ref().map(|_| ()).map_err(|error| error.err_code)),
@@ -22,7 +22,7 @@ fn request(bench: &mut Bench, request: Request) -> Result<(), u16> {
     answer.unwrap()
 }
 
-fn put(bench: &mut Bench, config: Value) -> Result<(), u16> {
+pub(crate) fn put(bench: &mut Bench, config: Value) -> Result<(), u16> {
     let config = serde_json::from_value(config).unwrap();
     request(
         bench,
@@ -36,7 +36,7 @@ pub(crate) fn put_worker(bench: &mut Bench, mut config: Value) -> Result<(), u16
 }
 
 /// Asks for a consumer as a source does.
-fn put_source(bench: &mut Bench, inbox: &str) -> Result<(), u16> {
+pub(crate) fn put_source(bench: &mut Bench, inbox: &str) -> Result<(), u16> {
     put(
         bench,
         json!({"name": "m", "direct": true, "sourcing": true, "deliver_subject": inbox, "filter_subject": "s.*"}),
@@ -69,7 +69,7 @@ fn ack_as_worker(bench: &mut Bench) {
     bench.settle();
 }
 
-fn ack_as_source(bench: &mut Bench) {
+pub(crate) fn ack_as_source(bench: &mut Bench) {
     let inbox = bench.stream.consumer("m").unwrap().config().deliver_subject.clone().into_bytes();
     bench.world.interest.insert(inbox.clone());
     bench.stream.step(&mut bench.world, &mut bench.effects, Input::Interest(&inbox));
