@@ -11,6 +11,7 @@ mod harness;
 mod headroom;
 mod import;
 mod inactivity;
+mod job_histories;
 mod model;
 mod overhead;
 mod replicated;
