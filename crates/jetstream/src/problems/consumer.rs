@@ -108,7 +108,10 @@ fn check_losses(found: &mut Found<'_>, info: &ConsumerInfo, health: &ConsumerHea
         found.add(
             severity(dead_lettered, Warning),
             Kind::DeadLetters,
-            format!("{} sent to {subject}, and not replayed.", messages(dead.stored - dead.replayed)),
+            format!(
+                "Gave up on {}, with dead letters on {subject}. Discarding those does not change this count.",
+                messages(dead.stored - dead.replayed)
+            ),
         );
     }
 }
