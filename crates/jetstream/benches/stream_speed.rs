@@ -72,6 +72,18 @@ fn open(config: &StreamConfig, store: Box<dyn StreamStore>) -> Stream {
     Stream::new(identity, config.clone(), store, Recovered::default()).unwrap()
 }
 
+fn create_consumer(number: u64) -> Request {
+    let durable_name = format!("C{number}");
+    let config =
+        ConsumerConfig { durable_name, ack_policy: AckPolicy::Explicit, ..ConsumerConfig::default() };
+    Request::CreateConsumer {
+        config: Box::new(config),
+        action: ConsumerAction::default(),
+        pedantic: false,
+        if_new: None,
+    }
+}
+
 /// Nanoseconds for each message.
 #[expect(clippy::disallowed_methods, reason = "a measurement reads the clock")]
 fn measure(config: &StreamConfig, headers: &Bytes, subjects: u64, consumers: u64) -> f64 {
@@ -80,13 +92,7 @@ fn measure(config: &StreamConfig, headers: &Bytes, subjects: u64, consumers: u64
     let mut effects = Effects::default();
     stream.lead(&mut world, &mut effects);
     for number in 0..consumers {
-        let durable_name = format!("C{number}");
-        let config =
-            ConsumerConfig { durable_name, ack_policy: AckPolicy::Explicit, ..ConsumerConfig::default() };
-        let action = ConsumerAction::default();
-        let request =
-            Request::CreateConsumer { config: Box::new(config), action, pedantic: false, if_new: None };
-        stream.step(&mut world, &mut effects, Input::Request(Token::Reply(number), request));
+        stream.step(&mut world, &mut effects, Input::Request(Token::Reply(number), create_consumer(number)));
         let entry = effects.proposal.split().freeze();
         stream.apply(&mut world, &mut effects, number + 1, &entry);
     }
@@ -180,28 +186,38 @@ impl Replica {
     }
 }
 
-/// `IDS` in the environment changes the size. The second snapshot replaces a full window.
+fn publish(subject: String, headers: &str) -> Input<'static> {
+    let headers = format!("NATS/1.0\r\n{headers}\r\n\r\n").into();
+    Input::Publish(Publish { subject: subject.into(), reply: None, headers, payload: Bytes::new() })
+}
+
 #[test]
 #[ignore = "a measurement"]
-fn longest_step_of_a_snapshot() {
-    let ids: u64 = std::env::var("IDS").map_or(4_000_000, |ids| ids.parse().unwrap());
-    let config = r#"{"name":"S","subjects":["s"],"num_replicas":1,"duplicate_window":60000000000}"#;
+fn longest_steps_of_large_states() {
+    longest_steps("ids", 4_000_000, |id| publish("s.0".into(), &format!("Nats-Msg-Id: {id}")));
+    let schedule = "Nats-Schedule: @every 1h\r\nNats-Schedule-Target: s.target";
+    longest_steps("schedules", 1_000_000, |number| publish(format!("s.{number}"), schedule));
+    longest_steps("consumers", IDLE, |number| Input::Request(Token::Reply(number), create_consumer(number)));
+}
+
+/// Copies a stream with so many inputs to a follower, and again after a few more. Then it drops the follower.
+fn longest_steps(kind: &str, count: u64, input: impl Fn(u64) -> Input<'static>) {
+    let config = r#"{"name":"S","subjects":["s.*"],"num_replicas":1,"duplicate_window":60000000000,"allow_msg_schedules":true}"#;
     let config: StreamConfig = serde_json::from_str(config).unwrap();
     let (mut leader, mut follower) = (Replica::new(&config), Replica::new(&config));
     leader.stream.lead(&mut leader.world, &mut leader.effects);
-    for (name, ids) in [("new follower", 0..ids), ("lagging follower", ids..ids + TURN)] {
-        for id in ids.clone() {
-            let headers = format!("NATS/1.0\r\nNats-Msg-Id: {id}\r\n\r\n").into();
-            let publish = Publish { subject: "s".into(), reply: None, headers, payload: Bytes::new() };
-            leader.stream.step(&mut leader.world, &mut leader.effects, Input::Publish(publish));
-            if id % TURN == 0 {
+    for (name, numbers) in [("new follower", 0..count), ("lagging follower", count..count + TURN)] {
+        for number in numbers.clone() {
+            leader.stream.step(&mut leader.world, &mut leader.effects, input(number));
+            if number % TURN == 0 {
                 leader.turn();
             }
         }
-        leader.turn();
-        assert_eq!(leader.stream.state().messages, ids.end);
-        let ([mut pin, mut step, mut checkpoint], mut steps) = ([Duration::ZERO; 3], 0);
+        (0..100).for_each(|_| leader.turn());
+        assert_eq!(leader.stream.state().messages + leader.stream.consumers().count() as u64, numbers.end);
+        let ([mut pin, mut step, mut checkpoint, mut digest], mut steps) = ([Duration::ZERO; 4], 0);
         leader.checkpoint(&mut checkpoint);
+        hold(&mut digest, || leader.stream.view().digest());
         let basis = transfer::basis(&follower.stream);
         let mut export = hold(&mut pin, || Export::pin(&mut leader.stream, &basis)).unwrap();
         while let Some(chunk) = export.read(512 << 10).unwrap() {
@@ -215,6 +231,11 @@ fn longest_step_of_a_snapshot() {
         }
         follower.checkpoint(&mut checkpoint);
         assert_eq!(follower.stream.view().items(), leader.stream.view().items());
-        println!("{name}: pin {pin:.1?}, longest of {steps} steps {step:.1?}, checkpoint {checkpoint:.1?}");
+        println!(
+            "{count} {kind}, {name}: pin {pin:.1?}, longest of {steps} steps {step:.1?}, checkpoint {checkpoint:.1?}, digest {digest:.1?}"
+        );
     }
+    let mut close = Duration::ZERO;
+    drop(hold(&mut close, || follower.stream.into_garbage()));
+    println!("{count} {kind}: close {close:.1?}");
 }

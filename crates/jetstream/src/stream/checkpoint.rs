@@ -3,6 +3,7 @@
 use store::stream::{CheckpointDone, CheckpointJob, Error as StoreError, Items, OpenPart};
 
 use super::item::Item;
+use super::state::PinnedSchedules;
 use super::{Stream, View};
 
 /// Names the durable state that covers a stream's log. The WAL stores it as a number.
@@ -41,10 +42,17 @@ impl View<'_> {
 
     /// All checkpoint items of the committed state. With the same messages, `new` rebuilds the stream from them.
     pub fn items(&self) -> Items {
+        let (mut items, mut schedules) = self.pin_items();
+        items.extend(std::iter::from_fn(|| schedules.pop()));
+        items
+    }
+
+    /// The same, with the schedules still to be encoded.
+    pub(super) fn pin_items(&self) -> (Items, PinnedSchedules) {
         let mut items = self.state.items();
         let loss = self.health.last_loss.export(self.state.applied, &*self.state.store);
         items.extend(loss.map(|loss| (Item::Loss.name(), loss)));
-        items
+        (items, self.state.schedules.pin())
     }
 }
 

@@ -82,6 +82,11 @@ impl Stream {
         self.usage.close();
     }
 
+    /// Drops a closed replica, except for the memory that takes long to free. Any thread may drop that.
+    pub fn into_garbage(mut self) -> impl Send {
+        (self.state.store.take_memory(), self.state.dedupe, self.state.schedules, self.state.consumers)
+    }
+
     /// Ends this replica because the stream is deleted. Only the leader notifies clients and origins.
     pub fn delete(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
         let mut ctx = self.context(outside, effects);

@@ -560,6 +560,9 @@ pub trait StreamStore: ReplicaStore + fmt::Debug + Send {
     /// Whether the next checkpoint has files to remove. Cheap to call.
     fn has_garbage(&self) -> bool;
 
+    /// Takes what is slow to free, so that another thread can drop it. The store must only be dropped afterwards.
+    fn take_memory(&mut self) -> Box<dyn Send>;
+
     /// Whether an erased message is still in a file. Removing it can take several checkpoints. Cheap to call.
     fn is_erasing(&self) -> bool {
         false

@@ -202,8 +202,12 @@ impl Replicas {
         let replica = self.remove(group);
         let has_job = replica.as_ref().is_some_and(|replica| replica.checkpoints.is_running());
         let unopened = self.unopened.remove(&group).map(|(stream, _)| stream);
-        if let Some(stream) = replica.map(|replica| Addressee::of(&replica.local.asset)).or(unopened) {
+        if let Some(stream) = replica.as_ref().map(|replica| Addressee::of(&replica.local.asset)).or(unopened)
+        {
             self.cx.resources.closed.add(stream);
+        }
+        if let Some(garbage) = replica.map(|replica| replica.local.stream.into_garbage()) {
+            self.cx.shared.host.spawn(Box::new(move || drop(garbage)));
         }
         self.cx.reopens.remove(group);
         if self.abandoned_jobs.remove(&group) || has_job {

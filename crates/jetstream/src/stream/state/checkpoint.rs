@@ -6,19 +6,24 @@ use std::time::Duration;
 use api::jetstream::stream::StreamConfig;
 use bytes::{Buf, BufMut, Bytes};
 use store::Timestamp;
-use store::stream::{CheckpointJob, Damage, Error as StoreError, Filter, Items, Recovered, StreamStore};
+use store::stream::{
+    CheckpointJob, Damage, Error as StoreError, Filter, Items, Meter, Recovered, StreamStore,
+};
 
 use super::history::{FirstSequence, History};
 use super::latest::Latest;
 use super::source_scan::SourceScan;
 use super::steps::Progress;
-use super::{ReplicatedState, Schedules};
+use super::{Consumers, Dedupe, ReplicatedState, Schedules};
 use crate::consumer::Consumer;
 use crate::facts::Identity;
 use crate::headers::Known;
 use crate::stream::item::{CONSUMER_PREFIX, Change, IDS_PREFIX, Item, SCHEDULES_PREFIX};
 
 const METADATA_VERSION: u8 = 1;
+/// The work of decoding a schedule and a consumer's configuration, in items of the meter.
+const SCHEDULE_WORK: u64 = 4;
+const CONSUMER_WORK: u64 = 16;
 
 /// How long unused files wait for a checkpoint that would be taken anyway.
 const GARBAGE_WITHIN: Duration = Duration::from_secs(3);
@@ -79,6 +84,33 @@ impl Checkpoints {
     /// Restarts the wait for unused files, because the stream's clock has changed.
     pub(crate) fn reset_timer(&mut self) {
         self.garbage_due = None;
+    }
+}
+
+/// The parts of the state that grow with the stream. A snapshot's receiver decodes them in steps.
+#[derive(Debug, Default)]
+pub(crate) struct Decoded {
+    pub(crate) ids: Dedupe,
+    schedules: Schedules,
+    consumers: Consumers,
+}
+
+impl Decoded {
+    /// The beginnings of the names of their items.
+    pub(crate) const PREFIXES: [&str; 3] = [CONSUMER_PREFIX, IDS_PREFIX, SCHEDULES_PREFIX];
+
+    /// Decodes one such item, and returns the work. `None` if it is malformed.
+    pub(crate) fn add(&mut self, name: &str, item: &Bytes) -> Option<u64> {
+        let entries = if name.starts_with(IDS_PREFIX) {
+            self.ids.add_run(item).then_some(1)?
+        } else if name.starts_with(SCHEDULES_PREFIX) {
+            SCHEDULE_WORK * self.schedules.add_item(item)? as u64
+        } else {
+            let (id, consumer) = decode_consumer(item).ok()?;
+            self.consumers.insert_restored(id, consumer);
+            CONSUMER_WORK + item.len() as u64 / 32
+        };
+        Some(entries * Meter::ITEM + Meter::cost_of_bytes(item.len() as u64))
     }
 }
 
@@ -200,6 +232,25 @@ impl ReplicatedState {
         if is_damaged || Item::Latest.find(items).is_none() {
             self.read_last_id()?;
         }
+        self.hold_open_letters()
+    }
+
+    /// Takes over the items that [`Self::restore`] was not given.
+    pub(crate) fn adopt(
+        &mut self,
+        Decoded { mut ids, mut schedules, mut consumers }: Decoded,
+    ) -> Result<(), OpenError> {
+        ids.set_window(self.config().duplicate_window.duration());
+        consumers.set_next_id(consumers.next_id().max(self.consumers.next_id()));
+        (self.dedupe, self.consumers) = (ids, consumers);
+        if schedules.iter().len() > 0 {
+            schedules.mark_saved();
+            self.schedules = schedules;
+        }
+        self.hold_open_letters()
+    }
+
+    fn hold_open_letters(&mut self) -> Result<(), OpenError> {
         for (id, consumer) in self.consumers.iter_with_ids() {
             for sequence in consumer.open_letters() {
                 self.dead_letters.hold(&*self.store, &self.rules, id, sequence)?;
@@ -276,13 +327,9 @@ impl ReplicatedState {
         Ok(job)
     }
 
-    /// All items, whether they changed or not. The schedules are one item, which every release reads.
+    /// All items but the schedules, whether they changed or not.
     pub(crate) fn items(&self) -> Items {
-        let mut items = Vec::from([
-            (Item::Metadata, self.encode_metadata()),
-            (Item::Latest, self.latest.encode()),
-            (Item::Schedules, self.schedules.encode()),
-        ]);
+        let mut items = vec![(Item::Metadata, self.encode_metadata()), (Item::Latest, self.latest.encode())];
         items.extend(self.encode_config().map(|config| (Item::Config, config)));
         items.extend(self.positions.encode().map(|positions| (Item::Sources, positions)));
         items.extend(self.positions.encode_baselines().map(|item| (Item::Baselines, item)));

@@ -189,8 +189,8 @@ impl Consumers {
     }
 
     /// Removes a consumer without an advisory.
-    pub(crate) fn forget(&mut self, ctx: &mut Context<'_>, id: u64) {
-        self.remove(ctx, id, false);
+    pub(crate) fn forget(&mut self, ctx: &mut Context<'_>, id: u64) -> Option<Consumer> {
+        self.remove(ctx, id, false)
     }
 
     fn remove(&mut self, ctx: &mut Context<'_>, id: u64, advises: bool) -> Option<Consumer> {
@@ -559,7 +559,7 @@ impl Consumers {
                 slot.consumer.advise_action(ctx, Action::Delete);
             }
         }
-        *self = Self::default();
+        ctx.effects.push(Effect::Free(Box::new(std::mem::take(self))));
     }
 
     /// Tells waiting clients that the server is shutting down.

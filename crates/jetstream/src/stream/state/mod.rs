@@ -38,7 +38,7 @@ use store::stream::{Overhead, StreamStore};
 
 use checkpoint::Checkpoints;
 pub use checkpoint::OpenError;
-pub(super) use checkpoint::Unsaved;
+pub(super) use checkpoint::{Decoded, Unsaved};
 pub(super) use consumers::Consumers;
 use dead_letters::DeadLetters;
 pub(super) use dedupe::{Dedupe, IdDigest};
@@ -51,7 +51,7 @@ pub(super) use notes::Notes;
 pub(super) use outcome::{ApplyError, Outcome};
 use recent_removals::RecentRemovals;
 use rules::Rules;
-pub(super) use schedules::{Advance, Firing, Schedules};
+pub(super) use schedules::{Advance, Firing, PinnedSchedules, Schedules};
 use steps::Steps;
 
 use crate::consumer;

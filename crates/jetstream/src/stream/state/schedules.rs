@@ -4,8 +4,8 @@
 //! it. The leader fires it by proposing a message, whose `Nats-Schedule-Next` header moves or ends the schedule when
 //! it is applied.
 //!
-//! Checkpoints hold the schedules in *pages*, each for a range of sequences, and write only those that have changed.
-//! In snapshots, and in checkpoints from before cluster version 5, one item holds them all.
+//! Checkpoints and snapshots hold the schedules in *pages*, each for a range of sequences. A checkpoint writes only those that have
+//! changed. Earlier releases have also written one item with all of them.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -30,7 +30,7 @@ const ENCODED_BYTES: usize = 20;
 /// two half-full trees (52) and in its page (16), and the store's copy of the checkpoint item.
 const SCHEDULE_BYTES: usize = 124 + ENCODED_BYTES;
 /// Memory of a page besides its schedules, here and among the store's items.
-const PAGE_BYTES: usize = 288;
+const PAGE_BYTES: usize = 336;
 
 /// The schedules of one stream. The three indexes point to the same firings.
 #[derive(Debug, Default)]
@@ -38,10 +38,24 @@ pub(crate) struct Schedules {
     by_subject: BTreeSet<BySubject>,
     by_time: BTreeSet<Arc<Firing>>,
     /// By number. No page is empty, and each ascends by sequence.
-    pages: BTreeMap<u64, Vec<Arc<Firing>>>,
+    pages: BTreeMap<u64, Page>,
     /// The length of all subjects.
     subject_bytes: usize,
     saved: Saved,
+}
+
+/// A change copies it if it is pinned.
+type Page = Arc<Vec<Arc<Firing>>>;
+
+/// The schedules at one moment. Any thread can encode them.
+#[derive(Debug, Default)]
+pub(crate) struct PinnedSchedules(Vec<(u64, Page)>);
+
+impl PinnedSchedules {
+    /// Takes the next page, as a checkpoint item.
+    pub(crate) fn pop(&mut self) -> Option<(Box<str>, Bytes)> {
+        self.0.pop().map(|(number, page)| (Item::SchedulePage(number).name(), encode_page(&page)))
+    }
 }
 
 /// The form of the schedules in the last checkpoint, and what it lacks.
@@ -156,7 +170,7 @@ impl Schedules {
         self.note_change(firing.sequence);
         self.subject_bytes += firing.subject.len();
         let firing = Arc::new(firing);
-        let page = self.pages.entry(firing.sequence / PAGE_SEQUENCES).or_default();
+        let page = Arc::make_mut(self.pages.entry(firing.sequence / PAGE_SEQUENCES).or_default());
         page.insert(position(page, &firing), Arc::clone(&firing));
         self.by_subject.insert(BySubject(Arc::clone(&firing)));
         self.by_time.insert(firing);
@@ -186,7 +200,7 @@ impl Schedules {
         self.note_change(old.sequence);
         self.subject_bytes -= subject.len();
         let number = old.sequence / PAGE_SEQUENCES;
-        let Some(page) = self.pages.get_mut(&number) else { return };
+        let Some(page) = self.pages.get_mut(&number).map(Arc::make_mut) else { return };
         page.remove(position(page, &old));
         if page.is_empty() {
             self.pages.remove(&number);
@@ -198,8 +212,13 @@ impl Schedules {
 
     /// Removes the schedules of the messages up to a sequence, while `may_remove` agrees. Returns whether none is left.
     pub(super) fn purge(&mut self, up_to: u64, mut may_remove: impl FnMut() -> bool) -> bool {
-        while let Some(first) =
-            self.pages.values().flatten().next().filter(|own| own.sequence <= up_to).cloned()
+        while let Some(first) = self
+            .pages
+            .values()
+            .next()
+            .and_then(|page| page.first())
+            .filter(|own| own.sequence <= up_to)
+            .cloned()
         {
             if !may_remove() {
                 return false;
@@ -224,7 +243,8 @@ impl Schedules {
             }
         };
         let replaced = (!pages.is_empty()).then_some((Item::Schedules, None));
-        let pages = pages.into_iter().map(|number| (Item::SchedulePage(number), self.encode_page(number)));
+        let encoded = |number| self.pages.get(&number).map(encode_page);
+        let pages = pages.into_iter().map(|number| (Item::SchedulePage(number), encoded(number)));
         pages.chain(replaced).collect()
     }
 
@@ -233,31 +253,37 @@ impl Schedules {
         encode(self.by_subject.iter().map(|own| &own.0), self.by_subject.len(), self.subject_bytes)
     }
 
-    /// `None` for an empty page.
-    fn encode_page(&self, number: u64) -> Option<Bytes> {
-        let page = self.pages.get(&number)?;
-        Some(encode(page.iter(), page.len(), page.iter().map(|own| own.subject.len()).sum()))
+    pub(crate) fn pin(&self) -> PinnedSchedules {
+        PinnedSchedules(self.pages.iter().map(|(number, page)| (*number, Arc::clone(page))).collect())
+    }
+
+    /// Adds the schedules of a checkpoint item, and returns their number.
+    pub(super) fn add_item(&mut self, mut item: &[u8]) -> Option<usize> {
+        let mut count = 0;
+        while !item.is_empty() {
+            let (sequence, due) = (item.try_get_u64_le().ok()?, Timestamp(item.try_get_i64_le().ok()?));
+            let length = item.try_get_u32_le().ok()? as usize;
+            self.put(Firing { due, subject: item.split_off(..length)?.into(), sequence });
+            count += 1;
+        }
+        Some(count)
+    }
+
+    /// The store has all its pages.
+    pub(super) fn mark_saved(&mut self) {
+        self.saved = Saved::Pages(BTreeSet::new());
     }
 
     /// Reads the items of a checkpoint. The pages ascend.
     pub(super) fn restore(whole: Option<&Bytes>, pages: &[&Bytes]) -> Option<Self> {
-        let (mut schedules, mut count) =
-            (Self { saved: Saved::Pages(BTreeSet::new()), ..Self::default() }, 0);
-        for mut item in whole.iter().chain(pages).map(|item| Bytes::clone(item)) {
-            while !item.is_empty() {
-                let (sequence, due) = (item.try_get_u64_le().ok()?, Timestamp(item.try_get_i64_le().ok()?));
-                let length =
-                    Some(item.try_get_u32_le().ok()? as usize).filter(|length| *length <= item.len())?;
-                schedules.put(Firing { due, subject: item[..length].into(), sequence });
-                item.advance(length);
-                count += 1;
-            }
-        }
+        let mut schedules = Self { saved: Saved::Pages(BTreeSet::new()), ..Self::default() };
+        let count: usize =
+            whole.iter().chain(pages).map(|item| schedules.add_item(item)).sum::<Option<_>>()?;
         // After the loss of a checkpoint record, older items can remain beside the pages. Then all count as changed.
         if pages.is_empty() {
             schedules.saved = Saved::Whole;
         } else if whole.is_none() && count == schedules.by_subject.len() {
-            schedules.saved = Saved::Pages(BTreeSet::new());
+            schedules.mark_saved();
         }
         Some(schedules)
     }
@@ -266,6 +292,10 @@ impl Schedules {
 /// Where a firing is or belongs in its page. After a loss of messages, two can have the same sequence.
 fn position(page: &[Arc<Firing>], firing: &Firing) -> usize {
     page.partition_point(|own| (own.sequence, &own.subject) < (firing.sequence, &firing.subject))
+}
+
+fn encode_page(page: &Page) -> Bytes {
+    encode(page.iter(), page.len(), page.iter().map(|own| own.subject.len()).sum())
 }
 
 /// `sequence u64 | due i64 | subject length u32 | subject` for each of `count` schedules.
@@ -325,6 +355,16 @@ mod tests {
     }
 
     #[test]
+    fn pinned_schedules_do_not_follow_later_changes() {
+        let mut schedules = Schedules::default();
+        (1..300).for_each(|number| put(&mut schedules, number, number));
+        let (mut pinned, before) = (schedules.pin(), schedules.encode());
+        put(&mut schedules, 5, 301);
+        schedules.cancel(b"s.200");
+        assert_eq!(restore(&std::iter::from_fn(|| pinned.pop()).collect()).encode(), before);
+    }
+
+    #[test]
     fn a_checkpoint_writes_the_changed_pages_also_after_a_restart() {
         let (mut schedules, mut items) = (Schedules::default(), Items::new());
         (1..1000).for_each(|number| put(&mut schedules, number, number));
@@ -369,6 +409,6 @@ mod tests {
             assert!(schedules.purge(u64::MAX, || true) && schedules.bytes() == 0);
             bytes / 1000
         });
-        assert_eq!(sizes, [158, 444]);
+        assert_eq!(sizes, [159, 492]);
     }
 }

@@ -6,6 +6,7 @@ use store::stream::{Error as StoreError, Items, Snapshot};
 use super::ExportError;
 use super::wire::{self, Chunk, Header, Kind};
 use crate::stream::Stream;
+use crate::stream::state::PinnedSchedules;
 
 /// Bounds on the chunk size that a caller can ask for.
 const CHUNK_BYTES_MIN: usize = 64;
@@ -25,6 +26,7 @@ pub struct Export {
     snapshot: Box<dyn Snapshot>,
     /// Items not sent yet.
     items: Items,
+    schedules: PinnedSchedules,
     stage: Stage,
     /// Checksum of the last chunk.
     previous: u64,
@@ -83,8 +85,8 @@ impl Export {
             last_timestamp: state.last_timestamp,
             erased: stream.transfer.erased.iter().copied().collect(),
         };
-        let group = stream.state.facts.identity.group;
-        Ok(Self { group, header, snapshot, items: stream.view().items(), stage: Stage::Header, previous: 0 })
+        let (group, (items, schedules)) = (stream.state.facts.identity.group, stream.view().pin_items());
+        Ok(Self { group, header, snapshot, items, schedules, stage: Stage::Header, previous: 0 })
     }
 
     /// Reads the next chunk, on any thread. `None` follows the last. A chunk exceeds `bytes_max` by at most one message.
@@ -103,6 +105,7 @@ impl Export {
     }
 
     fn next(&mut self, bytes_max: usize) -> Result<Option<Vec<u8>>, StoreError> {
+        self.items.extend(std::iter::from_fn(|| self.schedules.pop()));
         Ok(Some(match self.stage {
             Stage::Header => {
                 let mut out = wire::start(Kind::Header, self.previous);

@@ -3,7 +3,7 @@
 //! Messages change as chunks arrive. Configuration, consumers and the applied index change together with the
 //! last chunk. A checkpoint in between holds a mixture of both states and is marked as installing.
 //!
-//! Removals, messages and the index of the message ids take as many steps as they need.
+//! Removals, messages, consumers, schedules and the index of the message ids take as many steps as they need.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,8 +17,7 @@ use super::wire::{self, Chunk, Header, Kind};
 use super::{InstallError, Malformed, Transfer};
 use crate::effect::{Effect, Effects};
 use crate::outside::Outside;
-use crate::stream::item::IDS_PREFIX;
-use crate::stream::state::{Dedupe, Unsaved};
+use crate::stream::state::{Decoded, Unsaved};
 use crate::stream::{Stream, View};
 
 /// The most that a checkpoint record can hold.
@@ -55,9 +54,9 @@ pub(super) struct Receiving {
     expected: u64,
     items: BTreeMap<Box<str>, Vec<u8>>,
     items_bytes: usize,
-    /// The runs of message ids that have moved from `items` into `ids`.
-    runs: Items,
-    ids: Dedupe,
+    /// Those that have moved from `items` into `decoded`.
+    decoded_items: Items,
+    decoded: Decoded,
 }
 
 /// Describes the messages of this replica, so that a sender can leave them out.
@@ -136,7 +135,7 @@ impl<'a> Installer<'a> {
             Kind::Ranges => self.install_ranges(&mut receiving, chunk.body)?,
             Kind::Messages => self.install_messages(&receiving.header, chunk.body)?,
             Kind::Items => receiving.add_items(chunk.body).map(|()| Installed::Chunk)?,
-            Kind::End if !receiving.load_ids(&*self.stream.state.store)? => Installed::Step,
+            Kind::End if !receiving.decode_items(&*self.stream.state.store)? => Installed::Step,
             Kind::End => {
                 return self.complete_install(*receiving).map(|()| Installed::Snapshot);
             }
@@ -184,8 +183,8 @@ impl<'a> Installer<'a> {
             expected: 0,
             items,
             items_bytes: 0,
-            runs: Items::new(),
-            ids: Dedupe::default(),
+            decoded_items: Items::new(),
+            decoded: Decoded::default(),
         }))
     }
 
@@ -304,7 +303,7 @@ impl<'a> Installer<'a> {
         Ok(Installed::Chunk)
     }
 
-    fn complete_install(&mut self, receiving: Receiving) -> Result<(), InstallError> {
+    fn complete_install(&mut self, mut receiving: Receiving) -> Result<(), InstallError> {
         let (header, state) = (receiving.header, self.stream.state.store.state());
         if (state.messages, state.bytes) != (header.messages, header.bytes) {
             return Err(InstallError::Diverged(format!(
@@ -314,9 +313,10 @@ impl<'a> Installer<'a> {
         }
         let items: Items = receiving.items.into_iter().map(|(name, value)| (name, value.into())).collect();
         self.stream.state.store.set_last(header.last_sequence, header.last_timestamp)?;
-        self.stream.state.store.replace_items(items.clone().into_iter().chain(receiving.runs).collect());
+        receiving.decoded_items.extend(items.clone());
+        self.stream.state.store.replace_items(receiving.decoded_items);
         let recovered = Recovered { applied: header.index, items, ..Recovered::default() };
-        self.reopen(recovered, Some(receiving.ids), header.erasures)
+        self.reopen(recovered, Some(receiving.decoded), header.erasures)
     }
 
     /// Ends an install that can never complete, in a rescue. The stream keeps the messages that it has, with
@@ -333,20 +333,19 @@ impl<'a> Installer<'a> {
         self.reopen(recovered, None, self.stream.transfer.erasures)
     }
 
-    /// Reopens the stream on its store as if `recovered` were its checkpoint. `ids` has the message ids that it leaves out.
+    /// Reopens the stream on its store as if `recovered` were its checkpoint. `decoded` has the items that it leaves out.
     fn reopen(
         &mut self,
         recovered: Recovered,
-        ids: Option<Dedupe>,
+        decoded: Option<Decoded>,
         erasures: u64,
     ) -> Result<(), InstallError> {
         // The items say what is lost now.
         self.stream.state.store.lost_subjects_mut().map(std::mem::take);
         let mut ctx = self.stream.context(self.outside, self.effects);
         let (consumers, mut ctx) = ctx.consumers();
-        for id in Vec::from_iter(consumers.iter_with_ids().map(|(id, _)| id)) {
-            consumers.forget(&mut ctx, id);
-        }
+        let ids = Vec::from_iter(consumers.iter_with_ids().map(|(id, _)| id));
+        let forgotten = Vec::from_iter(ids.into_iter().filter_map(|id| consumers.forget(&mut ctx, id)));
         let store = std::mem::replace(&mut self.stream.state.store, Box::new(MemoryStore::new()));
         let opened = Stream::new(
             self.stream.state.facts.identity.clone(),
@@ -354,16 +353,16 @@ impl<'a> Installer<'a> {
             store,
             recovered,
         );
+        let opened = opened.and_then(|mut new| {
+            let adopted = decoded.map_or(Ok(()), |decoded| new.state.adopt(decoded));
+            new.transfer.tolerate_damage(adopted).map(|()| new)
+        });
         let new = opened.map_err(|error| {
             self.stream.transfer.needs_rebuild = true;
             InstallError::Diverged(error.to_string())
         })?;
         let old = std::mem::replace(self.stream, new);
-        if let Some(mut ids) = ids {
-            ids.set_window(self.stream.config().duplicate_window.duration());
-            self.stream.state.dedupe = ids;
-        }
-        self.effects.push(Effect::Free(Box::new((old.state.dedupe, old.state.schedules))));
+        self.effects.push(Effect::Free(Box::new((old.state.dedupe, old.state.schedules, forgotten))));
         self.stream.state.facts.replicated = old.state.facts.replicated;
         self.stream.health.stopped = old.health.stopped;
         self.stream.source_ids = old.source_ids;
@@ -384,22 +383,26 @@ impl<'a> Installer<'a> {
 }
 
 impl Receiving {
-    /// Builds the deduplication window from the received items. Returns false if it needs another step.
-    fn load_ids(&mut self, store: &dyn StreamStore) -> Result<bool, Malformed> {
-        let first = Box::<str>::from(IDS_PREFIX);
-        for (name, run) in self.items.extract_if(first.., |name, _| name.starts_with(IDS_PREFIX)) {
-            // Sharing a run that the store has spares the last step its comparison.
-            let run = store.item(&name).filter(|own| *own == run).unwrap_or_else(|| run.into());
-            if !self.ids.add_run(&run) {
-                return Err(Malformed::Content);
-            }
-            store.meter().spend(Meter::ITEM + Meter::cost_of_bytes(run.len() as u64));
-            self.runs.insert(name, run);
-            if store.is_step_spent() {
-                return Ok(false);
+    /// Decodes the received items that grow with the stream. Returns false if it needs another step.
+    fn decode_items(&mut self, store: &dyn StreamStore) -> Result<bool, Malformed> {
+        for prefix in Decoded::PREFIXES {
+            while let Some((name, item)) = self.take_first(prefix) {
+                // Sharing an item that the store has spares the last step its comparison.
+                let item = store.item(&name).filter(|own| *own == item).unwrap_or_else(|| item.into());
+                store.meter().spend(self.decoded.add(&name, &item).ok_or(Malformed::Content)?);
+                self.decoded_items.insert(name, item);
+                if store.is_step_spent() {
+                    return Ok(false);
+                }
             }
         }
-        Ok(self.ids.index_runs(store.meter()))
+        Ok(self.decoded.ids.index_runs(store.meter()))
+    }
+
+    fn take_first(&mut self, prefix: &str) -> Option<(Box<str>, Vec<u8>)> {
+        let (name, _) =
+            self.items.range(Box::from(prefix)..).next().filter(|(name, _)| name.starts_with(prefix))?;
+        self.items.remove_entry(&name.clone())
     }
 
     fn add_items(&mut self, mut body: &[u8]) -> Result<(), Malformed> {

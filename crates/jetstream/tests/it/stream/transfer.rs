@@ -10,11 +10,13 @@ use jetstream::effect::{Effect, Effects};
 use jetstream::facts::StreamFacts;
 use jetstream::stream::transfer::{self, Export, ExportError, InstallError, Installed, Installer};
 use jetstream::{Request, Stream};
+use serde_json::json;
 use store::disk::fault::{FaultDisk, Loss};
 use store::stream::{Cache, FileOptions, FileStore, MemoryStore, Meter, Recovered};
 
 use crate::stream::harness::{Bench, World, block, content_digest};
 use crate::stream::model::{Random, config, facts, step};
+use crate::stream::retention::put;
 
 /// Messages that one step of an install may remove.
 const STEP: u64 = 3;
@@ -462,4 +464,24 @@ fn a_digest_in_steps_ignores_the_changes_between_them() {
     bench.checkpoint();
     assert_eq!((0..1000).find_map(|_| digest.advance(1).unwrap()), Some(expected));
     assert_ne!(content_digest(&mut bench.stream), expected);
+}
+
+#[test]
+fn consumers_and_schedules_are_installed_in_steps() {
+    let mut bench = Bench::with(r#""allow_msg_schedules":true"#);
+    let headers = block(&["Nats-Schedule: @every 1h", "Nats-Schedule-Target: s.target"]);
+    (0..1000).for_each(|number| bench.publish(&format!("s.{number}"), headers.clone(), Bytes::new(), None));
+    bench.settle();
+    (0..20).for_each(|number| put(&mut bench, json!({"durable_name": format!("c{number}")})).unwrap());
+    let mut replica = Replica::empty(bench.stream.facts());
+    let mut chunks = chunks(&mut bench.stream, &transfer::basis(&replica.stream));
+    let last = chunks.pop().unwrap();
+    chunks.iter().for_each(|chunk| assert!(!replica.install(chunk).unwrap()));
+    let mut install =
+        || Installer::new(&mut replica.stream, &mut replica.world, &mut replica.effects).install(&last);
+    let steps = (0..).take_while(|_| install().unwrap() == Installed::Step).count();
+    assert_eq!(steps, 20 + 1000_usize.div_ceil(128));
+    replica.checkpoint();
+    replica.crash();
+    assert_eq!(replica.stream.view().digest(), bench.stream.view().digest());
 }

@@ -374,6 +374,10 @@ impl StreamStore for MemoryStore {
         false
     }
 
+    fn take_memory(&mut self) -> Box<dyn Send> {
+        Box::new(std::mem::take(self))
+    }
+
     fn take_damage(&mut self) -> Vec<Damage> {
         Vec::new()
     }

@@ -476,6 +476,10 @@ impl StreamStore for FileStore {
         self.checkpoints.runs.blocks_awaiting_space(&self.blocks)
     }
 
+    fn take_memory(&mut self) -> Box<dyn Send> {
+        Box::new((std::mem::take(&mut self.subjects), std::mem::take(&mut self.expiries)))
+    }
+
     fn has_garbage(&self) -> bool {
         self.checkpoints.has_garbage(&self.blocks)
     }
