@@ -389,11 +389,6 @@ impl Consumer {
         )
     }
 
-    /// Like `begin_update`, for a new consumer of a work queue.
-    pub(crate) fn begin_as_worker(&self) -> Update {
-        Update::of_new_worker(self.committed.state(), Arc::clone(self.config()))
-    }
-
     /// Applies a configuration whose steps have been taken.
     pub fn finish_update(&mut self, ctx: &mut Context<'_>, update: Update) {
         self.committed.update(&update);

@@ -141,7 +141,7 @@ pub(crate) fn read(
     }
     if !document.passed.is_empty() {
         let mut passed = Passed::decode(&mut Reader::new(&document.passed)).ok_or(DocumentError::Parked)?;
-        passed.truncate(position.stream);
+        passed.truncate(last);
         state.passed = Some(Box::new(passed));
     }
     let given_up = redelivered.keys().filter(|sequence| {

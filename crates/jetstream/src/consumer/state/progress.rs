@@ -302,6 +302,10 @@ impl State {
         self.passed.iter().filter(|_| self.shares_queue()).flat_map(|passed| passed.taken.iter())
     }
 
+    pub(crate) fn has_taken(&self, job: u64) -> bool {
+        self.shares_queue() && self.passed.as_ref().is_some_and(|passed| passed.taken.contains(job))
+    }
+
     /// Whether it is a work queue's consumer whose jobs may have moved to or from another.
     #[inline]
     pub(crate) fn shares_queue(&self) -> bool {

@@ -1,12 +1,16 @@
 //! Where a new or reset consumer starts. That depends only on the store, so it is the same on every replica.
 
+use std::sync::Arc;
+
 use api::jetstream::consumer::{ConsumerConfig, DeliverPolicy};
 use store::Timestamp;
 use store::stream::{Error, Filter, StreamStore};
 
 use super::listing::Listing;
 use super::progress::State;
+use super::sequences::Sequences;
 use super::settings::{filter_of, timestamp_of};
+use super::update::Update;
 
 /// The search for a consumer's start. The store must not change until [`Start::step`] has returned true.
 #[derive(Debug)]
@@ -16,6 +20,8 @@ pub struct Start {
     listing: Option<Listing>,
     /// The stream's last sequence.
     last: u64,
+    /// Passes the jobs of a work queue that stay with other consumers.
+    sweep: Option<Box<Update>>,
 }
 
 impl Start {
@@ -37,12 +43,12 @@ impl Start {
                 return Ok(Self::listed(store, Listing::new(&filter_of(config), 0..=u64::MAX)));
             }
         };
-        Ok(Self { sequence: Some(sequence), listing: None, last: stored.last_sequence })
+        Ok(Self { sequence: Some(sequence), listing: None, last: stored.last_sequence, sweep: None })
     }
 
     /// Begins the search for a new `last_per_subject` consumer with a listing that may have taken steps already.
     pub(crate) fn listed(store: &dyn StreamStore, listing: Listing) -> Self {
-        Self { sequence: None, listing: Some(listing), last: store.state().last_sequence }
+        Self { sequence: None, listing: Some(listing), last: store.state().last_sequence, sweep: None }
     }
 
     /// Begins the search for a reset to `sequence`. `last_per_subject` applies to the messages from before `created`.
@@ -59,12 +65,23 @@ impl Start {
             }
             _ => None,
         };
-        Ok(Self { sequence: Some(sequence), listing, last: store.state().last_sequence })
+        Ok(Self { sequence: Some(sequence), listing, last: store.state().last_sequence, sweep: None })
+    }
+
+    /// Makes a work queue's consumer leave out the jobs that it has `taken` before a reset, and those of the `others`.
+    pub(crate) fn leave(&mut self, config: &Arc<ConsumerConfig>, taken: Sequences, others: Vec<Sequences>) {
+        if self.listing.is_none() && !(taken.is_empty() && others.is_empty()) {
+            self.sweep =
+                Some(Update::of_new_worker(&self.state(), Arc::clone(config), taken).leave(others).into());
+        }
     }
 
     /// Searches as far as the meter allows. Returns true when the start is found.
     pub fn step(&mut self, store: &dyn StreamStore) -> Result<bool, Error> {
-        self.listing.as_mut().map_or(Ok(true), |listing| listing.step(store, store.meter().room_for_items()))
+        match &mut self.listing {
+            Some(listing) => listing.step(store, store.meter().room_for_items()),
+            None => self.sweep.as_mut().map_or(Ok(true), |sweep| sweep.step(store)),
+        }
     }
 
     pub(crate) fn into_listing(self) -> Option<Listing> {
@@ -75,6 +92,9 @@ impl Start {
     pub(crate) fn state(&self) -> State {
         let initial = self.listing.as_ref().and_then(|listing| listing.initial_values(self.last));
         let listed = initial.as_ref().and_then(|initial| initial.sequences.first());
-        State::starting_at(self.sequence.or(listed).unwrap_or_else(|| self.last.saturating_add(1)), initial)
+        let first = self.sequence.or(listed).unwrap_or_else(|| self.last.saturating_add(1));
+        let mut state = State::starting_at(first, initial);
+        self.sweep.iter().for_each(|sweep| _ = sweep.refilter(&mut state));
+        state
     }
 }

@@ -175,13 +175,14 @@ impl Update {
         Self { config, refilter, sweep }
     }
 
-    /// The first filter of a work queue's consumer.
-    pub(crate) fn of_new_worker(state: &State, config: Arc<ConsumerConfig>) -> Self {
-        Self { sweep: Some(Sweep::of_new_consumer(state, &config)), config, refilter: None }
+    /// The filter of a work queue's consumer that has delivered nothing. It keeps the record of the `taken` jobs.
+    pub(super) fn of_new_worker(state: &State, config: Arc<ConsumerConfig>, taken: Sequences) -> Self {
+        let sweep = Sweep { unchecked: vec![taken.clone()], taken, ..Sweep::of_new_consumer(state, &config) };
+        Self { config, refilter: None, sweep: Some(sweep) }
     }
 
     /// Leaves these jobs to the other consumers of the work queue. It has to precede the steps.
-    pub(crate) fn leave(mut self, jobs: impl Iterator<Item = Sequences>) -> Self {
+    pub(crate) fn leave(mut self, jobs: Vec<Sequences>) -> Self {
         if let Some(sweep) = &mut self.sweep {
             sweep.unchecked.extend(jobs);
         }
@@ -228,6 +229,8 @@ impl Update {
         };
         if new_position > position {
             state.pass(*new_position);
+        }
+        if !taken.is_empty() {
             state.passed.get_or_insert_with(|| Box::new(Passed::new(0, Advance::Never)));
         }
         dropped.iter().for_each(|job| _ = state.parked.remove(job));

@@ -10,7 +10,7 @@ use store::stream::Error as StoreError;
 use super::retention::QueueRemoval;
 use super::steps::Progress;
 use super::{ApplyError, Env, Outcome, ReplicatedState, Unsaved};
-use crate::consumer::{Consumer, ReplayChange, Start, Update, filter_of};
+use crate::consumer::{Consumer, ReplayChange, Sequences, Start, Update, filter_of};
 
 /// What a command does with the messages of an interest stream that no consumer needs afterwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,36 +29,27 @@ impl ReplicatedState {
         config: ConsumerConfig,
     ) -> Result<Outcome, StoreError> {
         self.checkpoints.mark(Unsaved::Metadata);
-        let start = match config.deliver_policy {
+        let mut start = match config.deliver_policy {
             DeliverPolicy::LastPerSubject => {
                 Start::listed(&*self.store, self.last_values.take(&filter_of(&config)))
             }
             _ => Start::new(&*self.store, &config)?,
         };
-        let name = name.into();
+        let (name, config) = (name.into(), Arc::new(config));
+        start.leave(&config, Sequences::default(), self.jobs_of_others(id, &config));
         self.after_search(env, start, Start::step, move |state, env, start| {
-            let mut consumer = Consumer::started(name, Arc::new(config), created, &start);
+            let consumer = Consumer::started(name, config, created, &start);
             if let Some(listing) = start.into_listing() {
                 state.last_values.keep(listing, &*state.store, env.outside.limits());
             }
-            if !state.is_worker(consumer.config()) {
-                return state.insert_consumer(env, id, consumer);
-            }
-            let update = consumer.begin_as_worker().leave(state.jobs_of_others(id));
-            state.after_search(env, update, Update::step, move |state, env, update| {
-                consumer.finish_update(&mut state.consumers_mut(env).1, update);
-                state.insert_consumer(env, id, consumer)
-            })
+            let (consumers, mut ctx) = state.consumers_mut(env);
+            consumers.insert(&mut ctx, id, consumer);
+            consumers.call(&mut ctx, id, |consumer, ctx| {
+                consumer.on_leader(|leader| leader.skip_to_first_match(ctx))
+            });
+            Ok(())
         })?;
         Ok(Outcome::ConsumerConfigured { id })
-    }
-
-    fn insert_consumer(&mut self, env: &mut Env<'_>, id: u64, consumer: Consumer) -> Result<(), StoreError> {
-        let (consumers, mut ctx) = self.consumers_mut(env);
-        consumers.insert(&mut ctx, id, consumer);
-        consumers
-            .call(&mut ctx, id, |consumer, ctx| consumer.on_leader(|leader| leader.skip_to_first_match(ctx)));
-        Ok(())
     }
 
     /// Changes a consumer's configuration.
@@ -70,11 +61,10 @@ impl ReplicatedState {
         unneeded: Unneeded,
     ) -> Result<Outcome, StoreError> {
         if let Some(consumer) = self.consumers.get(id) {
-            let is_worker = self.is_worker(&config);
-            let update = consumer.begin_update(Arc::new(config));
+            let others = self.jobs_of_others(id, &config);
             self.after_search(
                 env,
-                if is_worker { update.leave(self.jobs_of_others(id)) } else { update },
+                consumer.begin_update(Arc::new(config)).leave(others),
                 Update::step,
                 move |state, env, update| {
                     let (consumers, mut ctx) = state.consumers_mut(env);
@@ -96,7 +86,10 @@ impl ReplicatedState {
         unneeded: Unneeded,
     ) -> Result<Outcome, StoreError> {
         if let Some(consumer) = self.consumers.get(id) {
-            let (start, filter) = (consumer.begin_reset(&*self.store, sequence)?, consumer.filter().clone());
+            let (mut start, filter) =
+                (consumer.begin_reset(&*self.store, sequence)?, consumer.filter().clone());
+            let (config, finished) = (consumer.config(), self.finished_jobs(consumer).collect());
+            start.leave(config, finished, self.jobs_of_others(id, config));
             self.after_search(env, start, Start::step, move |state, env, start| {
                 state.bequeath(env, id)?;
                 let (consumers, mut ctx) = state.consumers_mut(env);
@@ -130,7 +123,9 @@ impl ReplicatedState {
     pub(super) fn forget_consumer(&mut self, env: &mut Env<'_>, id: u64) -> Result<Outcome, StoreError> {
         self.bequeath(env, id)?;
         let (consumers, mut ctx) = self.consumers_mut(env);
-        consumers.forget(&mut ctx, id);
+        if let Some(consumer) = consumers.forget(&mut ctx, id) {
+            self.pass_on_finished_jobs(env, &consumer)?;
+        }
         self.release_consumer(env, id)?;
         Ok(Outcome::ConsumerDeleted)
     }
@@ -146,7 +141,7 @@ impl ReplicatedState {
         let (consumers, mut ctx) = self.consumers_mut(env);
         if let Some(consumer) = consumers.delete(&mut ctx, id) {
             self.remove_unneeded(env, consumer.filter().clone(), from, Some(id))?;
-            self.pass_on_finished_jobs(env, id, &consumer)?;
+            self.pass_on_finished_jobs(env, &consumer)?;
         }
         self.release_consumer(env, id)?;
         if self.config().retention == Retention::Interest && self.consumers.is_empty() {

@@ -348,10 +348,11 @@ impl Consumers {
         self.slots.get_mut(&id).into_iter().for_each(|slot| slot.consumer.note_taken(job));
     }
 
-    /// Whether a work queue's consumer has this job unfinished from an earlier filter.
-    fn is_left_over(&self, job: u64) -> bool {
+    /// Whether a work queue's consumer has this job in flight from an earlier filter.
+    pub(super) fn is_left_over(&self, job: u64) -> bool {
         let mut states = self.refiltered.iter().filter_map(|id| Some(self.get(*id)?.committed().state()));
-        job <= self.refiltered_up_to && states.any(|state| state.shares_queue() && state.holds(job))
+        job <= self.refiltered_up_to
+            && states.any(|state| state.has_taken(job) && state.pending.contains_key(&job))
     }
 
     /// Whether the consumer of a mirror or source needs this message.

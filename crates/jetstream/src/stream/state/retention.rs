@@ -173,8 +173,9 @@ impl ReplicatedState {
         let retention = self.config().retention;
         let ignores_others = retention == Retention::WorkQueue && removal == QueueRemoval::FirstAck;
         // A job that has moved to another worker's filter is finished for that one too.
-        let waits_only_for_copies =
-            self.consumers.get(id).is_some_and(|own| own.committed().state().shares_queue());
+        let (shares_queue, is_worker) = self.consumers.get(id).map_or((false, false), |own| {
+            (own.committed().state().shares_queue(), self.is_worker(own.config()))
+        });
         let (mut done, mut from) = (0, 0);
         self.in_steps(env, move |state, env| {
             while let Some(range) = applied.acked.get(done).filter(|_| retention != Retention::Limits) {
@@ -186,7 +187,8 @@ impl ReplicatedState {
                         return Ok(Progress::Paused);
                     }
                     let Some(subject) = state.store.subject_of(sequence)? else { continue };
-                    let is_needed = match waits_only_for_copies {
+                    let is_needed = match shares_queue || is_worker && state.consumers.is_left_over(sequence)
+                    {
                         true => {
                             state.dead_letters.is_held(sequence, Some(id))
                                 || state.consumers.needs_copy(sequence, &subject)
@@ -198,6 +200,9 @@ impl ReplicatedState {
                     }
                 }
                 (done, from) = (done + 1, 0);
+            }
+            if shares_queue {
+                state.release_exhausted(env, id, &applied.exhausted)?;
             }
             for sequence in &applied.given_up {
                 state.dead_letters.hold(&*state.store, &state.rules, id, *sequence)?;

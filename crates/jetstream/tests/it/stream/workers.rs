@@ -101,17 +101,73 @@ fn the_ack_of_a_source_does_not_remove_a_running_job_of_an_earlier_filter() {
 }
 
 #[test]
-fn the_next_worker_gets_a_job_that_has_reached_max_deliver() {
-    let mut bench = queue(false);
-    let first = |filter| json!({"durable_name": "first", "ack_policy": "explicit", "max_deliver": 1, "filter_subject": filter});
-    put(&mut bench, first("s.x")).unwrap();
-    publish(&mut bench, &["x"]);
-    let jobs = fetch(&mut bench, "first", 1);
-    answer(&mut bench, &jobs[&1], "-NAK");
-    assert!(sequences(&mut bench, "first").is_empty());
-    put(&mut bench, first("s.y")).unwrap();
-    assign(&mut bench, "next", &["x"]);
-    assert_eq!(sequences(&mut bench, "next"), [1]);
+fn the_next_worker_finishes_the_jobs_that_reach_max_deliver_before_or_after_the_move() {
+    for has_source in [false, true] {
+        let mut bench = queue(has_source);
+        let first = |filter| json!({"durable_name": "first", "ack_policy": "explicit", "max_deliver": 1, "filter_subject": filter});
+        put(&mut bench, first("s.x")).unwrap();
+        publish(&mut bench, &["x"; 3]);
+        let jobs = fetch(&mut bench, "first", 3);
+        let exhaust = |bench: &mut Bench, job| {
+            answer(bench, &jobs[&job], "-NAK");
+            assert!(sequences(bench, "first").is_empty());
+        };
+        exhaust(&mut bench, 1);
+        put(&mut bench, first("s.y")).unwrap();
+        assign(&mut bench, "next", &["x"]);
+        exhaust(&mut bench, 2);
+        answer(&mut bench, &jobs[&3], "+ACK");
+        let moved = fetch(&mut bench, "next", 3);
+        assert_eq!(Vec::from_iter(moved.keys().copied()), [1, 2]);
+        moved.values().for_each(|job| answer(&mut bench, job, "+ACK"));
+        if has_source {
+            ack_as_source(&mut bench);
+        }
+        assert_eq!((bench.stream.state().messages, bench.replayed().state().messages), (0, 0));
+    }
+}
+
+#[test]
+fn a_reset_takes_no_job_from_another_worker_and_keeps_the_record_of_a_deleted_one() {
+    let mut bench = queue(true);
+    ["heir", "gone"].into_iter().for_each(|worker| assign(&mut bench, worker, &[]));
+    assign(&mut bench, "first", &["x"]);
+    publish(&mut bench, &["gone", "x", "x"]);
+    let finished = fetch(&mut bench, "gone", 1);
+    answer(&mut bench, &finished[&1], "+ACK");
+    fetch(&mut bench, "first", 1);
+    delete(&mut bench, "gone");
+    assign(&mut bench, "first", &[]);
+    request(&mut bench, Request::ResetConsumer { consumer: "heir".into(), sequence: 1 }).unwrap();
+    assign(&mut bench, "next", &["x", "gone"]);
+    for sequence in [0, 1] {
+        assert_eq!(sequences(&mut bench, "next"), [3]);
+        request(&mut bench, Request::ResetConsumer { consumer: "next".into(), sequence }).unwrap();
+    }
+    request(&mut bench, Request::ResetConsumer { consumer: "first".into(), sequence: 1 }).unwrap();
+    assert_eq!(sequences(&mut bench, "next"), [2, 3]);
+    assert_eq!(bench.replayed().view().digest(), bench.stream.view().digest());
+}
+
+#[test]
+fn a_worker_that_keeps_an_order_begins_with_the_jobs_in_flight() {
+    for limit in ["max_ack_pending", "max_ack_pending_per_subject"] {
+        let mut bench = queue(false);
+        assign(&mut bench, "first", &["x"]);
+        publish(&mut bench, &["x"; 2]);
+        fetch(&mut bench, "first", 1);
+        assign(&mut bench, "first", &[]);
+        put(
+            &mut bench,
+            json!({"durable_name": "next", "ack_policy": "explicit", "filter_subject": "s.x", limit: 1}),
+        )
+        .unwrap();
+        for job in [1, 2] {
+            let jobs = fetch(&mut bench, "next", 1);
+            answer(&mut bench, &jobs[&job], "+ACK");
+        }
+        assert_eq!(bench.stream.state().messages, 0);
+    }
 }
 
 #[test]
@@ -159,6 +215,11 @@ fn each_job_is_finished_once_through_any_moves_of_its_subject() {
                 10 | 11 => {
                     let previous = std::mem::replace(&mut owners[subject], worker);
                     [previous, worker].into_iter().for_each(|own| apply_filter(&mut bench, &owners, own));
+                }
+                12 if seed % 4 == 1 => {
+                    let reset = Request::ResetConsumer { consumer: WORKERS[worker].into(), sequence: 1 };
+                    request(&mut bench, reset).unwrap();
+                    running.retain(|_, (holder, _)| *holder != worker);
                 }
                 12 => {
                     delete(&mut bench, WORKERS[worker]);
