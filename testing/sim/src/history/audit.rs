@@ -1,6 +1,7 @@
 //! Compares the contents of a stream at rest with everything that the clients were told.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use api::jetstream::consumer::{ConsumerInfo, DeliverPolicy};
 use api::jetstream::stream::{Retention, StreamConfig};
@@ -286,16 +287,22 @@ impl StreamHistory {
     pub(crate) fn check_pending(&self, info: &ConsumerInfo, contents: &Contents) -> Checked {
         let config = info.config.clone().unwrap_or_default();
         let filters = config.filters();
-        let undelivered =
-            contents.messages.range(info.delivered.stream_seq + 1..).map(|(_, message)| message);
-        let matching = undelivered.filter(|message| {
-            filters.is_empty()
-                || filters.iter().any(|filter| subject::matches(&message.subject, filter.as_bytes()))
-        });
-        let count = matching.count() as u64
+        let matching = |sequences: RangeInclusive<u64>| {
+            let matches = |subject: &[u8]| {
+                filters.is_empty()
+                    || filters.iter().any(|filter| subject::matches(subject, filter.as_bytes()))
+            };
+            contents.messages.range(sequences).filter(|(_, message)| matches(&message.subject)).count() as u64
+        };
+        let (position, history) = (info.delivered.stream_seq, self.consumers.get(&info.name));
+        // In a work queue, a wider filter also adds jobs that the position has passed.
+        let reaches_back = self.config.retention == Retention::WorkQueue
+            && history.is_some_and(|own| own.is_refiltered && !own.was_fair);
+        let count = matching(position + 1..=u64::MAX)
+            + if reaches_back { info.num_parked.min(matching(0..=position)) } else { 0 }
             + info.subjects_ack_pending.as_ref().map_or(0, |subjects| subjects.held_back);
         let may_skip = config.deliver_policy == DeliverPolicy::LastPerSubject;
-        let is_right = match self.consumers.get(&info.name).filter(|own| own.was_fair) {
+        let is_right = match history.filter(|own| own.was_fair) {
             Some(fair) => info.num_pending >= count && self.has_all_jobs(fair, info, contents),
             None => info.num_pending == count || (may_skip && info.num_pending < count),
         };

@@ -130,7 +130,17 @@ impl Clients {
         let sequence =
             sequence.parse().map_err(|error| violation!(Content, "answer {operation}: {error}"))?;
         self.direct_gets += 1;
-        self.stream(stream).check_message(sequence, subject, &text(&message.body))
+        let payload = text(&message.body);
+        let checked = self.stream(stream).check_message(sequence, subject, &payload);
+        // A mirror answers for its deleted origin until it learns of the next one.
+        match self
+            .deleted
+            .get_mut(stream)
+            .filter(|_| checked.is_err() && message.header("Nats-Stream") == Some(COPY))
+        {
+            Some(earlier) => earlier.check_message(sequence, subject, &payload),
+            None => checked,
+        }
     }
 
     /// The answer of the bucket's mirror may be outdated. A status does not say which of the two has sent it.
