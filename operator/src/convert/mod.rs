@@ -11,13 +11,13 @@ mod options;
 mod tests;
 mod values;
 mod workload;
+mod yaml;
 
 use config::lang::{INVALID_BYTES, decode_bytes};
 use crd::NatsClusterSpec;
 use crd::nats_cluster::validate::{SpecError, validate};
 use draft::Draft;
 use serde_json::{Value, json};
-use serde_saphyr::DuplicateKeyPolicy;
 use values::Values;
 
 /// Top-level keys that show the values to be those of a supported chart.
@@ -113,15 +113,13 @@ fn parse(text: &str) -> Result<(Values, Vec<String>), ConvertError> {
     if let Some(index) = text.lines().position(|line| line.contains(INVALID_BYTES)) {
         return Err(ConvertError::Encoding(index + 1));
     }
-    // As in Helm, the last duplicate key wins. A snippet in an error could show a password. The chart's own file has
-    // more comments in a row than the parser would buffer.
-    let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins, with_snippet: false, emit_comments: false };
-    let mut root = match serde_saphyr::from_str_with_options(text, options) {
-        Ok(Value::Null) => json!({}),
-        Ok(root @ Value::Object(_)) => root,
-        Ok(_) => return Err(ConvertError::OtherChart),
-        Err(error) => return Err(ConvertError::Yaml(error.to_string())),
-    };
+    let mut root = json!({});
+    for document in yaml::documents(text).map_err(ConvertError::Yaml)? {
+        if !document.is_object() {
+            return Err(ConvertError::OtherChart);
+        }
+        values::merge(&mut root, document);
+    }
     if let Some(kind) = root["kind"].as_str().filter(|_| root["apiVersion"].is_string()) {
         return Err(ConvertError::Manifest(kind.to_owned()));
     }

@@ -30,6 +30,12 @@ fn omitted_values_get_the_defaults_of_the_chart() {
 }
 
 #[test]
+fn the_documents_of_a_file_are_merged() {
+    let text = "---\n# a\n---\nconfig: {cluster: {enabled: true, replicas: 3}}\n---\nconfig: {cluster: {replicas: 5}}\n---\n";
+    assert_eq!(convert(text, "demo").unwrap().objects.last().unwrap()["spec"]["replicas"], 5);
+}
+
+#[test]
 fn values_may_be_in_utf_16_but_in_no_code_page() {
     let text = "config:\r\n  merge:\r\n    authorization: {user: a, password: Büro}\r\n";
     let (expected, marked) = (convert(text, "demo").unwrap().objects, format!("\u{feff}{text}"));

@@ -105,9 +105,11 @@ fn member<'a>(object: &'a mut Value, key: &str) -> &'a mut Value {
     &mut object[key]
 }
 
-fn merge(target: &mut Value, value: Value) {
+pub(super) fn merge(target: &mut Value, value: Value) {
     match value {
-        Value::Object(members) => members.into_iter().for_each(|(key, it)| merge(member(target, &key), it)),
+        Value::Object(members) if !target.is_null() => {
+            members.into_iter().for_each(|(key, it)| merge(member(target, &key), it));
+        }
         other => *target = other,
     }
 }
