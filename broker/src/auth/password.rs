@@ -14,6 +14,8 @@ use crate::base::gate::{CLIENT_TIMEOUT, Gate};
 
 /// Longest password that is hashed; bcrypt itself looks at 72 bytes.
 const PASSWORD_MAX: usize = 1024;
+/// The length of a bcrypt hash.
+const HASH_BYTES: usize = 60;
 
 /// Runs one bcrypt check per core, so that failed logins cannot take the CPU from connected clients.
 static HASHING: LazyLock<Gate> =
@@ -71,7 +73,9 @@ impl Password {
         let (hash, accepted) = (self.secret.clone(), Arc::clone(accepted));
         // The result is remembered even if the client has given up, so that its next attempt succeeds.
         let check = tokio::task::spawn_blocking(move || {
-            let is_right = matches!(bcrypt::verify(candidate.expose(), hash.expose()), Ok(true));
+            // Like nats-server, it ignores what follows the hash, such as the line end of a file.
+            let hash = hash.expose().get(..HASH_BYTES).unwrap_or_default();
+            let is_right = matches!(bcrypt::verify(candidate.expose(), hash), Ok(true));
             if is_right {
                 *accepted.lock() = Some(digest);
             }
@@ -93,6 +97,16 @@ mod tests {
     use std::task::{Context, Poll, Waker};
 
     use super::*;
+
+    #[tokio::test]
+    async fn text_after_a_hash_is_ignored_and_a_short_one_matches_nothing() {
+        let hash = bcrypt::hash("right", 4).unwrap();
+        for (hash, is_whole) in [(format!("{hash}\n"), true), (hash[..HASH_BYTES - 1].into(), false)] {
+            let password = Password::new(&Secret::new(hash));
+            assert_eq!(password.matches(Secret::new("right")).await, is_whole);
+            assert!(!password.matches(Secret::new("wrong")).await);
+        }
+    }
 
     #[tokio::test]
     async fn only_the_accepted_password_skips_hashing() {

@@ -40,7 +40,8 @@ fn block(label: &str, value: &str) -> String {
 
 fn blocks(text: &str) -> impl Iterator<Item = &str> {
     let lines = || text.lines().map(trim);
-    let is_rule = |line: &str| line.len() >= 6 && line.starts_with("---") && line.ends_with("---");
+    // Text may precede the dashes, such as a key or a quote in a file that was copied from YAML.
+    let is_rule = |line: &str| line.strip_suffix("---").is_some_and(|rest| rest.contains("---"));
     let is_word = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.=".contains(&byte);
     lines().zip(lines().skip(1)).zip(lines().skip(2)).filter_map(move |((before, value), after)| {
         (is_rule(before) && is_rule(after) && !value.is_empty() && value.bytes().all(is_word))

@@ -169,8 +169,9 @@ fn is_memory(text: &str) -> bool {
 }
 
 fn url_resolver(url: &str) -> Option<Resolver> {
-    let is_http = url.starts_with("http://") || url.starts_with("https://");
-    is_http.then(|| Resolver::Url(Secret::new(format!("{}/", url.trim_end_matches('/')))))
+    let (scheme, rest) = url.split_once("://")?;
+    let url = format!("{}://{}/", scheme.to_ascii_lowercase(), rest.trim_end_matches('/'));
+    (url.starts_with("http://") || url.starts_with("https://")).then(|| Resolver::Url(Secret::new(url)))
 }
 
 fn resolver_block(field: &Field<'_>, map: &Map, report: &mut Report) -> Option<Resolver> {

@@ -108,11 +108,12 @@ fn credentials_files_are_read_and_written() {
     let key = jwt::creds::key_pair(&token("creds")).unwrap();
     assert_eq!(key.public_key(), UserClaims::decode(&user).unwrap().subject);
     let written = jwt::creds::format(&user, &key.seed().unwrap());
-    for text in [token("creds"), token("creds").replace('\n', "\r\n"), written] {
+    for text in [token("creds"), token("creds").replace('\n', "\r\n"), written.clone()] {
         assert_eq!(jwt::creds::jwt(&text), user);
         assert_eq!(jwt::creds::key_pair(&text).unwrap().public_key(), key.public_key());
     }
     assert_eq!(jwt::creds::jwt(&format!(" {user}\n")), user);
+    assert_eq!(jwt::creds::login(&format!("creds: \"{}\"", written.trim_end())).unwrap().0, user);
     assert!(jwt::creds::key_pair(&jwt::creds::decorate("user", &user)).is_none());
 }
 

@@ -129,6 +129,8 @@ fn invalid_operator_setups_are_refused() {
     ] {
         assert_refused(&format!("trusted_keys: {key}, resolver: {resolver}"), part);
     }
+    let loaded = options(&format!("trusted_keys: {key}, resolver: 'URL(HTTP://a/B)'"));
+    assert_eq!(loaded.trust.resolver, Some(Resolver::Url(Secret::new("http://a/B/"))));
 }
 
 #[test]
