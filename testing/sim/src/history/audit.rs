@@ -295,9 +295,10 @@ impl StreamHistory {
             contents.messages.range(sequences).filter(|(_, message)| matches(&message.subject)).count() as u64
         };
         let (position, history) = (info.delivered.stream_seq, self.consumers.get(&info.name));
-        // In a work queue, a wider filter also adds jobs that the position has passed.
+        // Once a filter of a work queue has changed, its consumers can have jobs behind their position.
         let reaches_back = self.config.retention == Retention::WorkQueue
-            && history.is_some_and(|own| own.is_refiltered && !own.was_fair);
+            && self.consumers.values().any(|own| own.is_refiltered)
+            && history.is_some_and(|own| !own.was_fair);
         let count = matching(position + 1..=u64::MAX)
             + if reaches_back { info.num_parked.min(matching(0..=position)) } else { 0 }
             + info.subjects_ack_pending.as_ref().map_or(0, |subjects| subjects.held_back);

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::clients::{Clients, Delivery, Request};
 use super::configs::COPY;
-use crate::history::{ConsumerKind, operation_of};
+use crate::history::{ConsumerKind, StreamHistory, operation_of};
 use crate::message::{DEAD_LETTERS, INBOX, Message, text};
 use crate::rule::{Checked, ensure, violation};
 
@@ -133,14 +133,12 @@ impl Clients {
         let payload = text(&message.body);
         let checked = self.stream(stream).check_message(sequence, subject, &payload);
         // A mirror answers for its deleted origin until it learns of the next one.
-        match self
-            .deleted
-            .get_mut(stream)
-            .filter(|_| checked.is_err() && message.header("Nats-Stream") == Some(COPY))
-        {
-            Some(earlier) => earlier.check_message(sequence, subject, &payload),
-            None => checked,
-        }
+        let is_from_mirror = stream != COPY && message.header("Nats-Stream") == Some(COPY);
+        let mut earlier = self.deleted.values_mut().chain(&mut self.deleted_earlier);
+        let had_it = |own: &mut StreamHistory| {
+            own.name == stream && own.check_message(sequence, subject, &payload).is_ok()
+        };
+        if checked.is_err() && is_from_mirror && earlier.any(had_it) { Ok(()) } else { checked }
     }
 
     /// The answer of the bucket's mirror may be outdated. A status does not say which of the two has sent it.

@@ -82,6 +82,8 @@ pub(crate) struct Clients {
     pub(crate) streams: BTreeMap<String, StreamHistory>,
     /// The last deleted stream of each name. A damaged catalogue can bring it back.
     pub(crate) deleted: BTreeMap<String, StreamHistory>,
+    /// Those that were deleted before them. A mirror may still have their messages.
+    pub(super) deleted_earlier: Vec<StreamHistory>,
     /// Set while the second account has its streams.
     pub(crate) neighbour: Option<Neighbour>,
     pub(crate) outbox: Vec<Outgoing>,
@@ -111,6 +113,7 @@ impl Clients {
         Self {
             streams: BTreeMap::new(),
             deleted: BTreeMap::new(),
+            deleted_earlier: Vec::new(),
             neighbour: None,
             outbox: Vec::new(),
             answers: BTreeMap::new(),
@@ -223,7 +226,9 @@ impl Clients {
 
     /// Forgets finished requests, and frees the names of deleted streams.
     pub(crate) fn end_round(&mut self) {
-        self.deleted.extend(self.streams.extract_if(.., |_, stream| stream.existence == Existence::Absent));
+        for (name, stream) in self.streams.extract_if(.., |_, stream| stream.existence == Existence::Absent) {
+            self.deleted_earlier.extend(self.deleted.insert(name, stream));
+        }
         self.requests.retain(|_, (stream, request)| {
             matches!(request, Request::Pull { .. }) && self.streams.contains_key(stream)
         });
