@@ -113,8 +113,12 @@ fn parse(text: &str) -> Result<(Values, Vec<String>), ConvertError> {
     if let Some(index) = text.lines().position(|line| line.contains(INVALID_BYTES)) {
         return Err(ConvertError::Encoding(index + 1));
     }
-    let mut root = json!({});
-    for document in yaml::documents(text).map_err(ConvertError::Yaml)? {
+    let (mut root, mut notes) = (json!({}), Vec::new());
+    let documents = yaml::documents(text).map_err(ConvertError::Yaml)?;
+    if documents.len() > 1 {
+        notes.push("---: the documents are merged as in Helm 4; Helm 3 reads only the first".to_owned());
+    }
+    for document in documents {
         if !document.is_object() {
             return Err(ConvertError::OtherChart);
         }
@@ -124,7 +128,6 @@ fn parse(text: &str) -> Result<(Values, Vec<String>), ConvertError> {
         return Err(ConvertError::Manifest(kind.to_owned()));
     }
     let has_any = |values: &Value, keys: &[&str]| keys.iter().any(|key| values.get(key).is_some());
-    let mut notes = Vec::new();
     if has_any(&root["nats"], &KEYS)
         && !has_any(&root, &["natsbox", "exporter"])
         && !has_any(&root["config"], &["cluster", "jetstream"])

@@ -32,7 +32,10 @@ fn omitted_values_get_the_defaults_of_the_chart() {
 #[test]
 fn the_documents_of_a_file_are_merged() {
     let text = "---\n# a\n---\nconfig: {cluster: {enabled: true, replicas: 3}}\n---\nconfig: {cluster: {replicas: 5}}\n---\n";
-    assert_eq!(convert(text, "demo").unwrap().objects.last().unwrap()["spec"]["replicas"], 5);
+    let conversion = convert(text, "demo").unwrap();
+    assert_eq!(conversion.objects.last().unwrap()["spec"]["replicas"], 5);
+    assert_eq!(noted(&conversion)[0], "---");
+    assert!(!noted(&convert("config: {}\n---\n", "demo").unwrap()).contains(&"---"));
 }
 
 #[test]
