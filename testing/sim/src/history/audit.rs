@@ -267,7 +267,13 @@ impl StreamHistory {
     }
 
     /// Whether a consumer's unfinished jobs include each that no client has received, and none with a confirmed ack.
-    fn has_all_jobs(&self, consumer: &ConsumerHistory, info: &ConsumerInfo, contents: &Contents) -> bool {
+    fn has_all_jobs(
+        &self,
+        consumer: &ConsumerHistory,
+        info: &ConsumerInfo,
+        all: &[ConsumerInfo],
+        contents: &Contents,
+    ) -> bool {
         let jobs = || {
             contents
                 .messages
@@ -280,11 +286,22 @@ impl StreamHistory {
         let is_limited = consumer.kind == ConsumerKind::DeadLetters;
         let least = jobs().filter(|own| !is_limited && !consumer.delivered.contains(own)).count();
         let most = jobs().filter(|own| !consumer.confirmed.contains_key(own)).count();
-        !consumer.is_stable() || (least..=most).contains(&unfinished)
+        // A job of a work queue stays with the consumer that has it in flight from an earlier filter.
+        let may_keep = |other: &&ConsumerInfo| {
+            self.config.retention == Retention::WorkQueue
+                && self.consumers.get(&other.name).is_some_and(|own| own.is_refiltered)
+        };
+        let elsewhere: usize = all.iter().filter(may_keep).map(|other| other.num_ack_pending as usize).sum();
+        !consumer.is_stable() || (least.saturating_sub(elsewhere)..=most).contains(&unfinished)
     }
 
-    /// Counts the messages that a consumer has yet to deliver.
-    pub(crate) fn check_pending(&self, info: &ConsumerInfo, contents: &Contents) -> Checked {
+    /// Counts the messages that a consumer has yet to deliver. `all` has the infos of all consumers.
+    pub(crate) fn check_pending(
+        &self,
+        info: &ConsumerInfo,
+        all: &[ConsumerInfo],
+        contents: &Contents,
+    ) -> Checked {
         let config = info.config.clone().unwrap_or_default();
         let filters = config.filters();
         let matching = |sequences: RangeInclusive<u64>| {
@@ -304,7 +321,7 @@ impl StreamHistory {
             + info.subjects_ack_pending.as_ref().map_or(0, |subjects| subjects.held_back);
         let may_skip = config.deliver_policy == DeliverPolicy::LastPerSubject;
         let is_right = match history.filter(|own| own.was_fair) {
-            Some(fair) => info.num_pending >= count && self.has_all_jobs(fair, info, contents),
+            Some(fair) => info.num_pending >= count && self.has_all_jobs(fair, info, all, contents),
             None => info.num_pending == count || (may_skip && info.num_pending < count),
         };
         ensure!(

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::channel;
 
+use api::jetstream::consumer::ConsumerInfo;
 use api::jetstream::stream::StreamConfig;
 
 use super::state::{Round, Run};
@@ -103,6 +104,7 @@ impl Run {
         let survey = self.await_convergence()?;
         self.audit_streams(&survey)?;
         self.audit_placement(&survey)?;
+        let mut answered = BTreeMap::<_, (&Contents, Vec<ConsumerInfo>)>::new();
         for (name, operation) in infos {
             let contents = survey
                 .get(name)
@@ -113,8 +115,13 @@ impl Run {
             if let (Some(contents), Some(answer)) = (contents, answer) {
                 let info = serde_json::from_value(answer)
                     .map_err(|error| violation!(Content, "consumer info: {error}"))?;
-                self.clients.streams[name].check_pending(&info, contents)?;
+                answered.entry(name).or_insert((contents, Vec::new())).1.push(info);
             }
+        }
+        for (name, (contents, infos)) in answered {
+            infos
+                .iter()
+                .try_for_each(|info| self.clients.streams[name].check_pending(info, &infos, contents))?;
         }
         self.audit_servers()?;
         self.check_restore_points(true)?;
