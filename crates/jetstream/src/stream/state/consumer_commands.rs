@@ -85,13 +85,13 @@ impl ReplicatedState {
         sequence: u64,
         unneeded: Unneeded,
     ) -> Result<Outcome, StoreError> {
+        self.bequeath(env, id)?;
         if let Some(consumer) = self.consumers.get(id) {
             let (mut start, filter) =
                 (consumer.begin_reset(&*self.store, sequence)?, consumer.filter().clone());
             let (config, finished) = (consumer.config(), self.finished_jobs(consumer).collect());
             start.leave(config, finished, self.jobs_of_others(id, config));
             self.after_search(env, start, Start::step, move |state, env, start| {
-                state.bequeath(env, id)?;
                 let (consumers, mut ctx) = state.consumers_mut(env);
                 consumers.call(&mut ctx, id, |consumer, ctx| consumer.finish_reset(ctx, start));
                 match unneeded {

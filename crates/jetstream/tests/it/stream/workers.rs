@@ -150,6 +150,20 @@ fn a_reset_takes_no_job_from_another_worker_and_keeps_the_record_of_a_deleted_on
 }
 
 #[test]
+fn a_reset_repeats_a_running_job_whose_subject_has_moved_away_and_back() {
+    let mut bench = queue(true);
+    assign(&mut bench, "first", &["x"]);
+    publish(&mut bench, &["x"]);
+    fetch(&mut bench, "first", 1);
+    for (from, to) in [("first", "next"), ("next", "first")] {
+        assign(&mut bench, from, &[]);
+        assign(&mut bench, to, &["x"]);
+    }
+    request(&mut bench, Request::ResetConsumer { consumer: "first".into(), sequence: 1 }).unwrap();
+    assert_eq!(sequences(&mut bench, "first"), [1]);
+}
+
+#[test]
 fn a_worker_that_keeps_an_order_begins_with_the_jobs_in_flight() {
     for limit in ["max_ack_pending", "max_ack_pending_per_subject"] {
         let mut bench = queue(false);
