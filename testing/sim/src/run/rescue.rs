@@ -8,8 +8,8 @@ use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
 use crate::rule::{Checked, violation};
 use crate::time::SECOND;
 
-/// The administrator repeats the requests, because they may reach a server that has not joined yet.
-const ATTEMPTS: usize = 10;
+/// The administrator repeats the requests, because each goes to a random server, which may have lost its store.
+const ATTEMPTS: usize = 20;
 
 impl Run {
     /// Runs after an audit. Every replica is current then, so a stream with one surviving replica loses nothing.
