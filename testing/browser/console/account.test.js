@@ -117,7 +117,7 @@ scenario('an incident: find the consumer, read the message that blocks it, repla
   await page.goBack();
   // A key press does not wait for the dialog, which keeps the focus, or for the cards above the link to go.
   await (await act(page, 'Give up')).waitFor({ state: 'hidden' });
-  await see(page, 'Gave up on 1 message, with dead letters on dead.orders');
+  await see(page, '1 message sent to dead.orders');
   await page.getByRole('link', { name: 'Browse and replay' }).press('Enter');
   await page.getByRole('link', { name: '1', exact: true }).press('Enter');
   await see(page, 'Terminated: given up in the console');
