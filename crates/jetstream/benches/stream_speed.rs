@@ -202,18 +202,20 @@ fn longest_steps_of_large_states() {
 
 /// Copies a stream with so many inputs to a follower, and again after a few more. Then it drops the follower.
 fn longest_steps(kind: &str, count: u64, input: impl Fn(u64) -> Input<'static>) {
-    let config = r#"{"name":"S","subjects":["s.*"],"num_replicas":1,"duplicate_window":60000000000,"allow_msg_schedules":true}"#;
+    let config = r#"{"name":"S","subjects":["s.*"],"num_replicas":1,"duplicate_window":60000000000,"allow_msg_schedules":true,"max_consumers":-1}"#;
     let config: StreamConfig = serde_json::from_str(config).unwrap();
     let (mut leader, mut follower) = (Replica::new(&config), Replica::new(&config));
     leader.stream.lead(&mut leader.world, &mut leader.effects);
     for (name, numbers) in [("new follower", 0..count), ("lagging follower", count..count + TURN)] {
         for number in numbers.clone() {
-            leader.stream.step(&mut leader.world, &mut leader.effects, input(number));
-            if number % TURN == 0 {
+            let input = input(number);
+            let ends_turn = number % TURN == 0 || matches!(input, Input::Request(..));
+            leader.stream.step(&mut leader.world, &mut leader.effects, input);
+            if ends_turn {
                 leader.turn();
             }
         }
-        (0..100).for_each(|_| leader.turn());
+        leader.turn();
         assert_eq!(leader.stream.state().messages + leader.stream.consumers().count() as u64, numbers.end);
         let ([mut pin, mut step, mut checkpoint, mut digest], mut steps) = ([Duration::ZERO; 4], 0);
         leader.checkpoint(&mut checkpoint);
