@@ -60,6 +60,8 @@ nav:
           - guides/jobs.md
           - guides/ordered-work.md
           - Dead letters and ordering keys: reference/consumers.md
+          - reference/key-rules.md
+          - reference/job-requests.md
           - Replay and discard dead letters: reference/replay.md
           - reference/autoscaler.md
           - guides/autoscaling-mqtt.md

@@ -6,6 +6,7 @@
 mod backup;
 mod headroom;
 mod jetstream;
+mod key_jobs;
 mod links;
 mod rate_limits;
 mod replication;

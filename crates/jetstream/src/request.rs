@@ -3,6 +3,7 @@
 
 use api::error::jetstream::ErrorCode;
 use api::jetstream::consumer::{ConsumerAction, ConsumerConfig, ConsumerInfo};
+use api::jetstream::job_requests::{Action, Job, KeyReport, Page, Query};
 use api::jetstream::request::{MsgGet, Purge, StreamInfoDetails};
 use api::jetstream::response::ConsumerPause;
 use api::jetstream::staging::Import;
@@ -45,6 +46,26 @@ pub enum HealthDetail {
     Own,
     /// Its consumers too. A client's permissions have to be applied to the result.
     Consumers,
+}
+
+/// A request about the keys or jobs of a consumer.
+#[derive(Debug)]
+pub struct JobRequest {
+    /// The consumer's name.
+    pub consumer: Box<str>,
+    /// What it does.
+    pub action: Action,
+    /// The fairness key to which it is confined.
+    pub key: Option<Box<str>>,
+    /// Its body, which [`Query::parse`] has checked.
+    pub query: Query,
+}
+
+impl JobRequest {
+    /// Whether only a fair consumer that has read the keys of its jobs can answer it.
+    pub(crate) fn needs_keys(&self) -> bool {
+        self.key.is_some() || matches!(self.action, Action::Keys | Action::Cancel)
+    }
 }
 
 /// An API request to a stream.
@@ -155,6 +176,8 @@ pub enum Request {
         /// The priority group.
         group: Box<str>,
     },
+    /// `CONSUMER.JOBS`.
+    Jobs(Box<JobRequest>),
     /// `CONSUMER.RESET`.
     ResetConsumer {
         /// The consumer's name.
@@ -208,6 +231,8 @@ pub enum Response {
     },
     /// Answers `PauseConsumer`.
     Paused(ConsumerPause),
+    /// Answers `Jobs`.
+    Jobs(Box<Page>),
     /// Answers `ResetConsumer`.
     Reset {
         /// The consumer after the reset.
@@ -229,6 +254,7 @@ impl Response {
             Self::Consumers { names, infos, .. } => {
                 names.iter().map(text).sum::<usize>() + size_of_val(&infos[..])
             }
+            Self::Jobs(page) => page.keys.len() * size_of::<KeyReport>() + page.jobs.len() * size_of::<Job>(),
             _ => 0,
         }
     }

@@ -33,6 +33,8 @@ pub enum Feature {
     OfflineRemovals,
     /// Consumers that remember the jobs behind their position, and their checkpoints.
     PassedJobs,
+    /// The consumer options `key_rules` and `nak_policy`.
+    KeyRules,
 }
 
 impl Feature {
@@ -45,7 +47,8 @@ impl Feature {
             | Self::LostSubjects
             | Self::FinalLogs
             | Self::OfflineRemovals
-            | Self::PassedJobs => ClusterVersion(7),
+            | Self::PassedJobs
+            | Self::KeyRules => ClusterVersion(7),
         }
     }
 }
@@ -126,10 +129,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_release_knows_every_consumer_option() {
+    fn every_consumer_option_is_of_the_last_release_or_has_a_feature() {
         assert_eq!(
             Extension::ALL.len(),
-            5,
+            7,
             "the last release would drop a new option; add a `Feature`, and require it in `admit_consumer`"
         );
     }

@@ -7,17 +7,18 @@
 //! consumers of a backup arrive later and compressed, so a restore request takes the permissions along instead.
 //! So does `PROBLEMS`, whose answer must show only what the requester may read, and a request that replays or
 //! discards dead letters. That one also reads them, so it needs the permission to get the stream's messages.
+//! A request about a consumer's jobs is refused if a deny rule keeps the requester from pulling them.
 
 use std::sync::Arc;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use api::jetstream::dead_letters;
 use api::jetstream::decode::{self, Mode};
 use api::jetstream::publish_scope::PublishScope;
 use api::jetstream::request::{CreateConsumerRequest, Snapshot};
 use api::jetstream::response::{Body, ConsumerCreate, Response, StreamRestore, StreamSnapshot};
 use api::jetstream::staging::{Imported, ImportedConsumer};
+use api::jetstream::{dead_letters, job_requests};
 use routing::permission::Permissions;
 use routing::session::client::is_reserved_subject;
 use serde::Deserialize;
@@ -35,12 +36,13 @@ enum Endpoint {
     Snapshot,
     Problems,
     DeleteMessage,
+    Jobs,
 }
 
 impl Endpoint {
     #[inline(never)]
     fn of(subject: &[u8]) -> Option<Self> {
-        let paths: [(&[u8], Self); 7] = [
+        let paths: [(&[u8], Self); 8] = [
             (b"API.CONSUMER.CREATE.", Self::Create),
             (b"API.CONSUMER.DURABLE.CREATE.", Self::Create),
             (b"API.STREAM.IMPORT.", Self::Import),
@@ -48,6 +50,7 @@ impl Endpoint {
             (b"API.STREAM.SNAPSHOT.", Self::Snapshot),
             (b"API.PROBLEMS", Self::Problems),
             (b"API.STREAM.MSG.DELETE.", Self::DeleteMessage),
+            (b"API.CONSUMER.JOBS.", Self::Jobs),
         ];
         let rest = subject.strip_prefix(b"$JS.")?;
         let after_domain = rest.splitn(2, |byte| *byte == b'.').nth(1).unwrap_or_default();
@@ -129,8 +132,23 @@ impl Dispatch<'_> {
             },
             Some(Endpoint::Problems) => self.add_scopes(&self.api_scopes(to, "PROBLEMS", exporter)),
             Some(Endpoint::DeleteMessage) => self.guard_letter_removal(to, exporter),
+            Some(Endpoint::Jobs) => self.guard_jobs(),
             None => Confined::Unchanged,
         }
+    }
+
+    /// A user who has the whole API except for pulls must not see or cancel jobs either.
+    fn guard_jobs(&mut self) -> Confined {
+        // An import or a domain may have renamed the API.
+        let sent_to = String::from_utf8_lossy(self.message.subject);
+        let Some((prefix, path)) = sent_to.split_once("CONSUMER.JOBS.") else { return Confined::Unchanged };
+        let names = Vec::from_iter(path.split('.').skip(1).take(2)).join(".");
+        let pulls = [prefix, "$JS.API."].map(|prefix| format!("{prefix}CONSUMER.MSG.NEXT.{names}"));
+        let deny = self.publisher_scope(true).unwrap_or_default().deny;
+        let scope = PublishScope { deny, ..PublishScope::all() };
+        let Some(denied) = pulls.iter().find(|pull| !scope.permits(pull)) else { return Confined::Unchanged };
+        let problem = format_args!("is not permitted: a deny rule of the requester covers {denied}");
+        self.refuse::<job_requests::Page>(ErrorCode::JOB_REQUEST_INVALID.because(problem))
     }
 
     /// Whether the requester may have a stream's messages sent to a subject of the stream's account.

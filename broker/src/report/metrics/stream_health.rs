@@ -9,6 +9,7 @@ use engine::{Engine, StreamEntry};
 use jetstream::request::{HealthDetail, Request, Response};
 
 use super::Exposition;
+use super::key_jobs::Keys;
 use crate::report::cluster::SHARD_TIMEOUT;
 
 const STREAMS_AT_ONCE: usize = 64;
@@ -79,6 +80,7 @@ pub(in crate::report) type Labels = (Arc<str>, Problem);
 #[derive(Default)]
 pub(in crate::report) struct Health {
     streams: Vec<(Arc<str>, String, StreamHealth)>,
+    keys: Keys,
     /// The problems with their texts.
     pub(in crate::report) problems: BTreeMap<Labels, String>,
     /// The streams whose problems are all listed. The empty name stands for the account.
@@ -100,6 +102,9 @@ impl Health {
                 BTreeSet::from_iter(jetstream::problems::of_account(&account.stats(String::new())));
             all.checked.insert((name(), String::new()));
             for streams in local.chunks(STREAMS_AT_ONCE) {
+                if with_consumers {
+                    all.keys.gather(engine, &account.name, streams);
+                }
                 for (stream, mut health) in ask_leaders(engine, streams)? {
                     if health.totals.omitted == 0
                         && health.problems.iter().all(|own| own.kind != Kind::Unchecked)
@@ -171,6 +176,7 @@ impl Health {
                 }
             }
         }
+        self.keys.show(text);
     }
 }
 

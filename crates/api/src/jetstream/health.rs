@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::body::Body;
-use super::jobs::Jobs;
+use super::jobs::{Jobs, KeyJobs};
 use super::policy;
 use crate::duration::Nanos;
 use crate::optional::is_zero;
@@ -190,6 +190,9 @@ pub struct StreamHealth {
     /// Only between servers, where `problems` includes those of the consumers.
     #[serde(skip_serializing_if = "is_zero")]
     pub totals: Totals,
+    /// Only within a server: the consumer and fairness key with the most unfinished jobs, if a limit refuses messages.
+    #[serde(skip)]
+    pub largest_key: Option<(String, KeyJobs)>,
     /// Only within a server: the health of each consumer, by name.
     #[serde(skip)]
     pub consumers: Vec<(String, ConsumerHealth)>,

@@ -22,7 +22,7 @@ pub struct Jobs {
     pub given_up: u64,
     /// Their worker has disconnected, or an earlier leader has delivered them.
     pub unknown: u64,
-    /// The waiting and retrying ones that a free worker could get, unless `max_ack_pending` is reached. A retry's age counts from when it was due.
+    /// The waiting and retrying ones that a free worker could get, unless `max_ack_pending` is reached. Those that a key rule holds back do not count. A retry's age counts from when it was due.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub available: Option<JobState>,
     /// The retries among those.
@@ -77,7 +77,7 @@ pub struct Worker {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeyJobs {
-    /// The key's tokens, cut to 64 bytes.
+    /// The key's tokens.
     pub key: String,
     /// Jobs that were never delivered.
     pub waiting: u64,
@@ -87,6 +87,13 @@ pub struct KeyJobs {
     pub unknown: u64,
     /// Jobs that wait for a retry or a dead letter.
     pub retrying: u64,
+}
+
+impl KeyJobs {
+    /// All of them.
+    pub fn unfinished(&self) -> u64 {
+        self.waiting + self.running + self.unknown + self.retrying
+    }
 }
 
 impl Jobs {

@@ -14,6 +14,7 @@ mod consumer_documents;
 pub mod dead_letters;
 pub mod decode;
 pub mod health;
+pub mod job_requests;
 pub mod jobs;
 pub mod limits;
 pub mod metadata;

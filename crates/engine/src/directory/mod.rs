@@ -148,6 +148,16 @@ impl StreamEntry {
         consumers.sort_by_key(|consumer| consumer.number);
         consumers.into_iter().map(|consumer| consumer.config).collect()
     }
+
+    /// The names of its consumers that have key rules.
+    pub fn consumers_with_key_rules(&self) -> Vec<String> {
+        let consumers = self.consumers.read();
+        consumers
+            .iter()
+            .filter(|(_, own)| !own.config.key_rules.is_empty())
+            .map(|(name, _)| name.to_string())
+            .collect()
+    }
 }
 
 impl Drop for StreamEntry {

@@ -157,6 +157,7 @@ impl ApiRequest {
                 ["INFO" | "PROBLEMS", ..]
                     | ["STREAM" | "CONSUMER", "INFO" | "NAMES" | "LIST", _]
                     | ["STREAM", "MSG", "GET"]
+                    | ["CONSUMER", "JOBS", "KEYS" | "LIST" | "INFO"]
             )
     }
 }

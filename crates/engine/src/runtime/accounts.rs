@@ -20,7 +20,7 @@ use crate::runtime::shared::Shared;
 
 /// In a cluster, one server takes each of these requests and forwards it. Leaders subscribe to the rest, so
 /// that a pull or direct get without a receiver gets "no responders".
-const FORWARDED: [&str; 17] = [
+const FORWARDED: [&str; 18] = [
     "INFO",
     "PROBLEMS",
     "STREAM.>",
@@ -33,6 +33,7 @@ const FORWARDED: [&str; 17] = [
     "CONSUMER.PAUSE.>",
     "CONSUMER.UNPIN.>",
     "CONSUMER.RESET.>",
+    "CONSUMER.JOBS.>",
     "CONSUMER.LEADER.>",
     "CONSUMER.PEER.>",
     "ACCOUNT.>",

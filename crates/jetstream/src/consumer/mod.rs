@@ -30,6 +30,7 @@ pub(crate) use leader::handover::BatchProgress;
 pub use leader::handover::{
     Clients, HANDOVER_BYTES_MAX, Handover, HandoverError, HandoverWriter, cancel_handover,
 };
+pub(crate) use leader::job_query::JobQuery;
 pub use leader::wire::{CONSUMER_DELETED, LEADERSHIP_CHANGE};
 pub(crate) use replay::{Admission, Author};
 pub use state::apply::Applied;
@@ -92,6 +93,11 @@ impl Consumer {
     /// The subjects that it delivers.
     pub fn filter(&self) -> &Filter {
         &self.committed.definition().settings.filter
+    }
+
+    /// Whether a key rule limits the unfinished jobs of its keys.
+    pub(crate) fn limits_backlogs(&self) -> bool {
+        self.committed.definition().settings.limits_backlogs()
     }
 
     /// The state that the applied commands produce.
@@ -215,7 +221,11 @@ impl Consumer {
         let (pending, sets) =
             if self.leader.is_some() { (0, 0) } else { (state.pending.len(), state.set_bytes()) };
         let keys = if is_keyed { pending * KEYED_BYTES } else { 0 };
-        let bytes = keys + SET_COPIES * sets + state.replays().map_or(0, Replays::bytes);
+        let rules = self.committed.definition().settings.rules.as_ref();
+        let bytes = keys
+            + rules.map_or(0, |own| own.bytes(self.leader.is_some()))
+            + SET_COPIES * sets
+            + state.replays().map_or(0, Replays::bytes);
         self.standby.set(limits, pending, bytes as u64 + self.initial_bytes(limits));
     }
 

@@ -2,9 +2,11 @@
 
 use api::jetstream::health::Severity::{Critical, Info, Warning};
 use api::jetstream::health::{Kind, StreamHealth};
-use api::jetstream::stream::{Discard, Storage, StreamInfo};
+use api::jetstream::stream::{Discard, Storage, StreamConfig, StreamInfo};
+use store::stream::State;
 
 use super::found::{Found, is_recent, messages, percent};
+use super::key_rule::suggest;
 use crate::headroom::{Limit, LimitUse, NEARLY_FULL_PERCENT};
 
 /// From this fill on, a limit is taken to be the cause of recent rejections.
@@ -34,13 +36,37 @@ pub(super) fn check(
     }
 }
 
+/// Whether the stream refuses new messages at its own limits, and is near one.
+pub(crate) fn is_nearly_full(config: &StreamConfig, stored: State) -> bool {
+    config.discard == Discard::New
+        && fullest_limit(config, stored.bytes, stored.messages).0 >= NEARLY_FULL_PERCENT
+}
+
+/// Its percentage and its name.
+fn fullest_limit(config: &StreamConfig, bytes: u64, messages: u64) -> (u64, &'static str) {
+    (percent(bytes, config.max_bytes), "max_bytes").max((percent(messages, config.max_msgs), "max_msgs"))
+}
+
 fn check_own_limits(found: &mut Found<'_>, info: &StreamInfo, health: &StreamHealth, is_rejecting: bool) {
     let StreamInfo { config, state, .. } = info;
-    let (fill, limit) = (percent(state.bytes, config.max_bytes), "max_bytes")
-        .max((percent(state.messages, config.max_msgs), "max_msgs"));
+    let (fill, limit) = fullest_limit(config, state.bytes, state.messages);
     let rejected = || messages(health.rejected.count);
     if config.discard == Discard::New && !config.sealed && fill >= NEARLY_FULL_PERCENT {
-        let remedy = "Raise the limit, or remove messages.";
+        let remedy = match health
+            .largest_key
+            .as_ref()
+            .filter(|(_, key)| 2 * key.unfinished() > state.messages)
+        {
+            Some((consumer, key)) => format!(
+                "The key {:?} has {} of its {}. Give the consumer {consumer:?} {}, and cancel jobs with `myelin jobs` or \
+                 raise the limit.",
+                key.key,
+                key.unfinished(),
+                messages(state.messages),
+                suggest(&key.key, &format!("backlog={}", state.messages.div_ceil(2)))
+            ),
+            None => "Raise the limit, or remove messages.".into(),
+        };
         if fill >= 100 || is_rejecting && fill >= FULL_PERCENT {
             let detail = format!("At {fill}% of {limit}, and has rejected {}. {remedy}", rejected());
             return found.add(Critical, Kind::Full, detail);

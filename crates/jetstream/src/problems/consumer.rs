@@ -54,7 +54,8 @@ fn check_deadline(found: &mut Found<'_>, situation: &Situation<'_>, reason: Opti
         None => found.add(Info, Kind::Unchecked, "Its oldest message is being read from disk.".into()),
         Some(wait) if wait > deadline => {
             let [wait, deadline] = [wait, deadline].map(uptime_text);
-            let remedy = reason.map_or_else(|| situation.backlog_remedy(), |own| own.remedy.clone());
+            let remedy = reason.map(|own| own.remedy.clone()).or_else(|| situation.rule_remedy());
+            let remedy = remedy.unwrap_or_else(|| situation.backlog_remedy());
             let detail =
                 format!("A message has waited for {wait}, and the deadline is {deadline}. {remedy}.");
             found.add(Critical, Kind::DeadlineMissed, detail);
@@ -191,7 +192,7 @@ mod tests {
 
     #[test]
     fn late_jobs_have_one_reason_which_names_its_key() {
-        let key = |count, total| Some(KeyCount { name: "acme".into(), count, total });
+        let key = |count, total| Some(KeyCount { name: "acme".into(), count, total, rule: String::new() });
         let failing = json!({"recent_attempts": 20, "recent_failures": 20, "retrying": {"count": 20}});
         let none = KeyFacts::default;
         for (idle_workers, jobs, keys, expected, remedy) in [

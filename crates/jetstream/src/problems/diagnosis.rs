@@ -10,6 +10,7 @@ use api::jetstream::health::{ConsumerHealth, Kind, Severity};
 use api::jetstream::jobs::Jobs;
 
 use super::found::{STALL, messages, percent};
+use super::key_rule::suggest;
 use super::trend::Trend;
 
 /// Without a deadline, a shorter wait is never reported.
@@ -25,6 +26,8 @@ pub(crate) struct KeyCount {
     pub(crate) name: String,
     pub(crate) count: u64,
     pub(crate) total: u64,
+    /// The text of its rule; empty without one.
+    pub(crate) rule: String,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -35,6 +38,8 @@ pub(crate) struct KeyFacts {
     pub(crate) failing: Option<KeyCount>,
     /// The jobs in an attempt.
     pub(crate) busiest: Option<KeyCount>,
+    /// The jobs that only their rule holds back.
+    pub(crate) limited: Option<KeyCount>,
 }
 
 /// What a consumer's leader knows beyond its info and health.
@@ -108,17 +113,42 @@ impl Situation<'_> {
             .map(Nanos::duration)
     }
 
+    /// The same without the time for which key rules hold jobs back.
+    fn longest_unruled_wait(&self) -> Option<Duration> {
+        match self.facts.keys.limited {
+            Some(_) => Some(self.jobs.available?.oldest?.duration()),
+            None => self.longest_wait(),
+        }
+    }
+
+    /// What helps if only key rules make jobs miss the deadline.
+    pub(super) fn rule_remedy(&self) -> Option<String> {
+        let KeyCount { name, count, rule, .. } = self.facts.keys.limited.as_ref()?;
+        (self.longest_unruled_wait()? <= self.config.deadline.duration()).then(|| {
+            format!(
+                "The key rule {rule:?} holds back {} of the key {name:?}, so more workers would not help. Raise its limit, \
+                 or the deadline",
+                messages(*count)
+            )
+        })
+    }
+
+    /// The key that has most of the workers, while none is free.
+    fn dominant_key(&self) -> Option<&KeyCount> {
+        let busiest = self.facts.keys.busiest.as_ref();
+        busiest.filter(|key| self.info.num_waiting == 0 && 2 * key.count > key.total && key.count > 1)
+    }
+
     /// What helps if nothing but their number holds the jobs up.
     pub(super) fn backlog_remedy(&self) -> String {
-        match &self.facts.keys.busiest {
+        match self.dominant_key() {
             _ if self.info.num_waiting > 0 => {
                 "Workers are asking for messages, so look for jobs that fail or wait for their key".into()
             }
-            Some(KeyCount { name, count, total }) if 2 * count > *total && *count > 1 => {
-                format!(
-                    "The key {name:?} has {count} of the {total} running jobs. Add workers, or shorten its jobs"
-                )
-            }
+            Some(KeyCount { name, count, total, .. }) => format!(
+                "The key {name:?} has {count} of the {total} running jobs. Add workers, or keep some for the other keys with {}",
+                suggest(name, &format!("running={}", total / 2))
+            ),
             _ if self.config.fairness_key.is_empty() => {
                 "Add workers, or set a fairness key if one tenant's jobs hold up the others".into()
             }
@@ -184,7 +214,8 @@ impl Situation<'_> {
         let idle = self.since(info.delivered.last_active).min(self.since(info.ack_floor.last_active));
         let is_unread =
             if config.is_pull() { info.num_waiting == 0 && unacked == 0 } else { !info.push_bound };
-        let unfinished = info.num_pending + unacked;
+        let ruled = facts.keys.limited.as_ref().map_or(0, |keys| keys.total);
+        let unfinished = (info.num_pending + unacked).saturating_sub(ruled);
         if unfinished > 0 && is_unread && (info.delivered.consumer_seq == 0 || self.is_old() && idle > STALL)
         {
             let (severity, kind, rest) = match info.stream_name.starts_with("$MQTT_") {
@@ -199,6 +230,7 @@ impl Situation<'_> {
         let is_stalled = config.is_pull()
             && info.num_waiting == 0
             && unacked > 0
+            && unfinished > 0
             && silence > STALL + config.ack_wait.duration();
         is_stalled.then(|| {
             let detail = format!(
@@ -234,7 +266,7 @@ impl Situation<'_> {
     }
 
     fn stopped_key(&self) -> Option<Reason> {
-        let KeyCount { name, count, total } =
+        let KeyCount { name, count, total, .. } =
             self.facts.keys.stopped.as_ref().filter(|_| self.has_waited())?;
         let detail = format!(
             "{} waiting, because max_ack_pending ({}) jobs of their fairness key wait for a retry; {count} are of the key {name:?}. \
@@ -257,7 +289,14 @@ impl Situation<'_> {
             && failures * 100 >= attempts * FAILING_PERCENT
             && retrying.count + self.health.retrying > 0;
         let key = self.facts.keys.failing.as_ref().filter(|key| key.count >= FAILURES_MIN);
-        let (summary, remedy) = match key.filter(|key| !are_most || 2 * key.count > key.total) {
+        let key = key.filter(|key| !are_most || 2 * key.count > key.total);
+        let relief = key.map_or_else(String::new, |key| {
+            format!(
+                " Until the cause is repaired, {} saves its attempts and the workers' time.",
+                suggest(&key.name, "rate=1/m")
+            )
+        });
+        let (summary, remedy) = match key {
             Some(KeyCount { name, count, .. }) => (
                 format!("The last {count} attempts of the key {name:?} have failed"),
                 format!("The jobs of the key {name:?} fail"),
@@ -274,7 +313,8 @@ impl Situation<'_> {
             }
             false => "Most have got a NAK. The workers' logs should say why.",
         };
-        let detail = format!("{summary}, with {} waiting for a retry. {how}", messages(retrying.count));
+        let detail =
+            format!("{summary}, with {} waiting for a retry. {how}{relief}", messages(retrying.count));
         Some(reason(
             Warning,
             Kind::Failing,
@@ -296,17 +336,19 @@ impl Situation<'_> {
 
     fn falling_behind(&self) -> Option<Reason> {
         // A message may wait for as long as the job before it may take.
-        let wait =
-            self.longest_wait().filter(|wait| *wait > WAIT_MAX.max(self.config.ack_wait.duration()))?;
+        let wait = self
+            .longest_unruled_wait()
+            .filter(|wait| *wait > WAIT_MAX.max(self.config.ack_wait.duration()))?;
         let remedy = self.backlog_remedy();
         let (severity, trend) = match self.facts.trend {
             Trend::Draining(left) => (Info, format!(" The backlog drains in about {}.", uptime_text(left))),
             Trend::Steady => (Info, " The wait does not grow.".into()),
             Trend::Growing => (Warning, format!(" The wait grows. {remedy}.")),
             // Reading a stream's history is normal.
-            Trend::Unknown => {
-                (if self.facts.is_queue || self.is_stuck() { Warning } else { Info }, String::new())
-            }
+            Trend::Unknown => (
+                if self.facts.is_queue || self.is_stuck() { Warning } else { Info },
+                self.dominant_key().map_or_else(String::new, |_| format!(" {remedy}.")),
+            ),
         };
         let unfinished = messages(self.info.num_pending + self.info.num_ack_pending.unsigned_abs());
         let detail = format!("{unfinished} unfinished, the oldest for {}.{trend}", uptime_text(wait));

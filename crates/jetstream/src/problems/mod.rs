@@ -5,10 +5,12 @@ mod capacity;
 mod consumer;
 mod diagnosis;
 mod found;
+mod key_rule;
 mod outcomes;
 mod stream;
 mod trend;
 
+pub(crate) use capacity::is_nearly_full;
 pub(crate) use consumer::of_consumer;
 pub(crate) use diagnosis::{ConsumerFacts, KeyCount, KeyFacts};
 pub(crate) use outcomes::{Outcomes, RecentOutcomes};

@@ -46,6 +46,7 @@ impl Stream {
             run(may_send, &mut |ctx| leader.continue_reads(ctx, gets));
             run(true, &mut |ctx| leader.continue_watchers(ctx, gets));
             run(true, &mut |ctx| leader.continue_descriptions(ctx));
+            run(true, &mut |ctx| leader.continue_job_queries(ctx));
         }
         if !gets.is_empty() {
             run(may_send, &mut |ctx| gets.send_singles(&ctx.state, ctx.env.effects));
@@ -55,6 +56,9 @@ impl Stream {
         }
         if let Some(leader) = leader {
             run(may_send, &mut |ctx| leader.turn(ctx));
+            if leader.has_waiting_input() {
+                run(true, &mut |ctx| leader.retry_after_count(ctx, gets));
+            }
         }
         self.state.store.meter().end_turn();
         self.state.store.end_reads();

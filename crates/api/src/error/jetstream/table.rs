@@ -257,4 +257,9 @@ errors! {
     20008 400 CONSUMER_DEADLINE_INVALID "consumer deadline {err}"
     20009 503 CONSUMER_HAS_REPLAYED_JOBS "consumer has unfinished replayed jobs: {err}"
     20010 400 CONSUMER_FAIRNESS_KEY_INVALID "consumer fairness key {err}"
+    20011 400 CONSUMER_KEY_RULES_INVALID "consumer key rules {err}"
+    20012 400 CONSUMER_NAK_POLICY_INVALID "consumer nak policy {err}"
+    20013 429 KEY_BACKLOG_FULL "backlog limit reached: {err}"
+    20014 400 JOB_REQUEST_INVALID "job request {err}"
+    20015 404 JOB_NOT_FOUND "job not found: {err}"
 }

@@ -1,6 +1,6 @@
 //! Checks of the options that the reference does not have.
 
-use super::{AckPolicy, ConsumerConfig, DeliverPolicy, Extension, OrderingKey};
+use super::{AckPolicy, ConsumerConfig, DeliverPolicy, Extension, KeyRules, NAK_POLICY_BACKOFF, OrderingKey};
 use crate::ApiError;
 use crate::error::jetstream::ErrorCode;
 use crate::jetstream::stream::StreamConfig;
@@ -19,7 +19,35 @@ pub(super) fn check(config: &ConsumerConfig, stream: &StreamConfig) -> Result<()
         Extension::AckPendingPerSubject => check_per_subject(config),
         Extension::Deadline => check_deadline(config),
         Extension::FairnessKey => check_fairness_key(config),
+        Extension::KeyRules => check_key_rules(config),
+        Extension::NakPolicy => check_nak_policy(config),
     })
+}
+
+fn check_key_rules(config: &ConsumerConfig) -> Result<(), ApiError> {
+    let problem = match config.key_rules.parse::<KeyRules>() {
+        Err(problem) => problem,
+        Ok(rules) if !rules.all().is_empty() && config.fairness_key.is_empty() => format!(
+            "require a fairness key; set one, such as {}=tokens:2, or remove the rules too",
+            Extension::FairnessKey.key()
+        ),
+        Ok(_) => return Ok(()),
+    };
+    Err(ErrorCode::CONSUMER_KEY_RULES_INVALID.because(problem))
+}
+
+fn check_nak_policy(config: &ConsumerConfig) -> Result<(), ApiError> {
+    let policy = &config.nak_policy;
+    let problem = match policy.as_str() {
+        "" => return Ok(()),
+        NAK_POLICY_BACKOFF if config.ack_policy != AckPolicy::Explicit => "requires explicit ack policy",
+        NAK_POLICY_BACKOFF if config.backoff.is_empty() => {
+            "requires backoff values; set some, or remove the policy"
+        }
+        NAK_POLICY_BACKOFF => return Ok(()),
+        _ => "must be backoff, or empty",
+    };
+    Err(ErrorCode::CONSUMER_NAK_POLICY_INVALID.because(format_args!("{policy:?} {problem}")))
 }
 
 fn check_fairness_key(config: &ConsumerConfig) -> Result<(), ApiError> {
@@ -130,6 +158,7 @@ fn check_per_subject(config: &ConsumerConfig) -> Result<(), ApiError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::duration::Nanos;
     use crate::jetstream::account::Limits;
     use crate::jetstream::consumer::validate_create;
     use crate::jetstream::limits::ServerLimits;
@@ -238,6 +267,21 @@ mod tests {
             fair(|config| config.deliver_policy = DeliverPolicy::LastPerSubject)
                 .ends_with("last_per_subject")
         );
+    }
+
+    #[test]
+    fn key_rules_need_a_fairness_key_and_the_nak_policy_needs_backoff() {
+        let rules =
+            |key: &str, rules: &str| judge(|c, _| (c.fairness_key, c.key_rules) = (key.into(), rules.into()));
+        assert_eq!(rules("tokens:2", "a weight=2; >").0, 0);
+        assert!(matches!(rules("", "a weight=2"), (20_011, text) if text.contains("require a fairness key")));
+        assert!(matches!(rules("tokens:2", ">; a"), (20_011, text) if text.contains("rule 2")));
+        let policy = |policy: &str, delays: usize| {
+            judge(|c, _| (c.nak_policy, c.backoff) = (policy.into(), vec![Nanos::from_secs(1); delays]))
+        };
+        assert_eq!(policy("backoff", 1).0, 0);
+        assert!(matches!(policy("backoff", 0), (20_012, text) if text.contains("requires backoff values")));
+        assert!(matches!(policy("delay", 1), (20_012, text) if text.contains("must be backoff")));
     }
 
     /// All three options need explicit acks.

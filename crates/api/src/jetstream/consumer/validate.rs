@@ -102,7 +102,7 @@ fn fill(
         config.ack_wait = ACK_WAIT_DEFAULT;
     }
     let unless_lax = |text| if pedantic { Err(ErrorCode::PEDANTIC.because(text)) } else { Ok(()) };
-    if let Some(first) = config.backoff.first().copied() {
+    if let Some(first) = config.ack_waits().first().copied() {
         if config.ack_wait != first {
             unless_lax("first backoff value has to equal batch AckWait")?;
         }

@@ -96,6 +96,14 @@ extensions! {
         field: fairness_key, key: "myelin.dev/fairness-key", crd_field: "fairnessKey", update: Free,
         code: CONSUMER_FAIRNESS_KEY_INVALID, example: "tokens:2",
     }
+    KeyRules {
+        field: key_rules, key: "myelin.dev/key-rules", crd_field: "keyRules", update: Free,
+        code: CONSUMER_KEY_RULES_INVALID, example: "acme weight=3",
+    }
+    NakPolicy {
+        field: nak_policy, key: "myelin.dev/nak-policy", crd_field: "nakPolicy", update: Free,
+        code: CONSUMER_NAK_POLICY_INVALID, example: "backoff",
+    }
 }
 
 /// What an update may do to an extension.

@@ -1,6 +1,7 @@
 //! The configuration and state of a consumer. [`super::consumer`] exports them, with the rules that need requests and limits.
 
 mod extensions;
+mod key_rules;
 mod ordering_key;
 
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use crate::optional::is_zero;
 use crate::time::Time;
 
 pub use extensions::{Extension, Update};
+pub use key_rules::{KeyRule, KeyRules, Rate};
 pub use ordering_key::OrderingKey;
 
 policy! {
@@ -206,9 +208,28 @@ pub struct ConsumerConfig {
     /// An [`OrderingKey`] of the subject. Its values share the workers evenly. nats-server does not have this option.
     #[serde(skip_serializing_if = "is_zero")]
     pub fairness_key: String,
+    /// The text of the [`KeyRules`] for its fairness keys. nats-server does not have this option.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub key_rules: String,
+    /// Empty, or [`NAK_POLICY_BACKOFF`]. nats-server does not have this option.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub nak_policy: String,
 }
 
+/// The `nak_policy` under which `backoff` has the delays after a plain NAK, instead of the ack waits.
+pub const NAK_POLICY_BACKOFF: &str = "backoff";
+
 impl ConsumerConfig {
+    /// The ack wait of each delivery, which replaces `ack_wait`. Empty if that applies.
+    pub fn ack_waits(&self) -> &[Nanos] {
+        if self.nak_policy == NAK_POLICY_BACKOFF { &[] } else { &self.backoff }
+    }
+
+    /// The delay after a plain NAK of each delivery. Empty for none.
+    pub fn nak_delays(&self) -> &[Nanos] {
+        if self.nak_policy == NAK_POLICY_BACKOFF { &self.backoff } else { &[] }
+    }
+
     /// Whether clients must ask for messages.
     pub fn is_pull(&self) -> bool {
         self.deliver_subject.is_empty()

@@ -3,13 +3,15 @@
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::consumer::ConsumerInfo;
+use api::jetstream::job_requests::{Action, Page, Query};
 use api::jetstream::request::{Consumers, CreateConsumerRequest, Pause, Reset, Unpin};
 use api::jetstream::response::{self, LIST_LIMIT, NAMES_LIMIT, Paged};
 use api::jetstream::stream::{Retention, Storage};
+use jetstream::request::JobRequest;
 use jetstream::{Request, Response};
 
 use super::context::Ctx;
-use super::operation::Operation;
+use super::operation::{Call, Operation};
 use super::removal_log;
 use crate::base::host::Outgoing;
 use crate::directory::{ConsumerEntry, StreamEntry};
@@ -279,6 +281,22 @@ pub(super) fn unpin(ctx: Ctx, outgoing: &mut Outgoing, stream: &str, name: &str)
         Ok((unpin, stream)) => {
             let request = Request::UnpinConsumer { consumer: name.into(), group: unpin.group.into() };
             ctx.ask(&stream, request, |_| response::ConsumerUnpin::default());
+        }
+    }
+}
+
+pub(super) fn jobs(ctx: Ctx, outgoing: &mut Outgoing, action: Action, call: Call<'_>) {
+    let ([stream, consumer], key) = (call.names(), call.arguments[2]);
+    let query = Query::parse(action, key.is_some(), &ctx.request.message.payload);
+    let query = query.map_err(|problem| ErrorCode::JOB_REQUEST_INVALID.because(problem));
+    match query.and_then(|query| Ok((query, ctx.stream(stream)?))) {
+        Err(error) => ctx.answer::<Page>(outgoing, Err(error)),
+        Ok((query, stream)) => {
+            let request = JobRequest { consumer: consumer.into(), action, key: key.map(Box::from), query };
+            ctx.ask(&stream, Request::Jobs(Box::new(request)), |answer| match answer {
+                Response::Jobs(page) => *page,
+                _ => Page::default(),
+            });
         }
     }
 }

@@ -384,7 +384,9 @@ impl Ctx {
             outgoing.send(&account.name, &answer);
         }
         let has_messages =
-            ["STREAM.MSG.GET.", "STREAM.IMPORT."].iter().any(|start| itinerary.path.starts_with(start));
+            ["STREAM.MSG.GET.", "STREAM.IMPORT.", "CONSUMER.JOBS.LIST.", "CONSUMER.JOBS.INFO."]
+                .iter()
+                .any(|start| itinerary.path.starts_with(start));
         let is_audited = self.is_counted() && !has_messages;
         if is_audited && outgoing.has_interest(&account.name, b"$JS.EVENT.ADVISORY.API") {
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

@@ -31,6 +31,7 @@ use std::time::Duration;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::advisory::ApiLimitReached;
+use api::jetstream::job_requests::Action;
 use api::jetstream::response::{ConsumerList, LIST_LIMIT, MetaServerRemove, Paged};
 
 use crate::base::host::{Machine, Now, Outgoing, Wait, Waker};
@@ -258,6 +259,10 @@ impl Api {
             Operation::ConsumerPause => consumer::pause(ctx, outgoing, stream, name),
             Operation::ConsumerUnpin => consumer::unpin(ctx, outgoing, stream, name),
             Operation::ConsumerReset => consumer::reset(ctx, outgoing, stream, name),
+            Operation::JobsKeys => consumer::jobs(ctx, outgoing, Action::Keys, call),
+            Operation::JobsList => consumer::jobs(ctx, outgoing, Action::List, call),
+            Operation::JobsInfo => consumer::jobs(ctx, outgoing, Action::Info, call),
+            Operation::JobsCancel => consumer::jobs(ctx, outgoing, Action::Cancel, call),
             _ => cluster::stream_request(ctx, outgoing, call),
         }
     }

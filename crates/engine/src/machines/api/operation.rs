@@ -59,6 +59,10 @@ operations! {
     ConsumerPause = "CONSUMER.PAUSE" 2..=2,
     ConsumerUnpin = "CONSUMER.UNPIN" 2..=2,
     ConsumerReset = "CONSUMER.RESET" 2..=2,
+    JobsKeys = "CONSUMER.JOBS.KEYS" 2..=3,
+    JobsList = "CONSUMER.JOBS.LIST" 2..=3,
+    JobsInfo = "CONSUMER.JOBS.INFO" 2..=3,
+    JobsCancel = "CONSUMER.JOBS.CANCEL" 2..=3,
     ConsumerLeaderStepdown = "CONSUMER.LEADER.STEPDOWN" 2..=2,
     ConsumerPeerRemove = "CONSUMER.PEER.REMOVE" 2..=2,
     ConsumerPeerEvacuate = "CONSUMER.PEER.EVACUATE" 2..=2,
@@ -81,7 +85,7 @@ operations! {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Call<'a> {
     pub(super) operation: Operation,
-    /// Stream, consumer and filter; or account and stream. Only a filter has several tokens.
+    /// Stream, consumer, and filter or key; or account and stream. Only the third may have several tokens.
     pub(super) arguments: [Option<&'a str>; 3],
 }
 

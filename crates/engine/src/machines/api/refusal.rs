@@ -78,6 +78,9 @@ pub(super) fn refuse_path(ctx: Ctx, outgoing: &mut Outgoing, error: ApiError) {
         Operation::ConsumerPause => fail::<response::ConsumerPause>(ctx, outgoing, error),
         Operation::ConsumerUnpin => fail::<response::ConsumerUnpin>(ctx, outgoing, error),
         Operation::ConsumerReset => fail::<response::ConsumerReset>(ctx, outgoing, error),
+        Operation::JobsKeys | Operation::JobsList | Operation::JobsInfo | Operation::JobsCancel => {
+            fail::<api::jetstream::job_requests::Page>(ctx, outgoing, error)
+        }
         Operation::AccountPurge => fail::<response::AccountPurge>(ctx, outgoing, error),
         Operation::MetaLeaderStepdown => fail::<response::MetaLeaderStepdown>(ctx, outgoing, error),
         Operation::MetaRescue => fail::<response::MetaRescue>(ctx, outgoing, error),

@@ -139,9 +139,9 @@ pub(super) fn route(shared: &Shared, request: &mut ApiRequest) -> Route {
         ["STREAM", "CREATE", _] if view.awaits_meta_quorum => Route::Here,
         ["STREAM", "CREATE" | "UPDATE" | "DELETE" | "RESTORE" | "CANCEL_MOVE" | "RESCUE", _]
         | ["STREAM", "PEER", _, _] => to_meta(Route::Here),
-        ["STREAM", "MSG" | "LEADER", _, name] | ["CONSUMER", "DURABLE" | "LEADER" | "PEER", _, name, _] => {
-            to_stream(name)
-        }
+        ["STREAM", "MSG" | "LEADER", _, name]
+        | ["CONSUMER", "DURABLE" | "LEADER" | "PEER", _, name, _]
+        | ["CONSUMER", "JOBS", _, name, _, ..] => to_stream(name),
         ["STREAM", "INFO", name] => for_info(shared, request, name, to_stream(name)),
         ["CONSUMER", "INFO", name, _] => for_consumer(to_stream(name)),
         ["STREAM", _, name] | ["CONSUMER", _, name, ..] => to_stream(name),

@@ -41,7 +41,7 @@ impl Leader {
         }
         let acked: u64 = applied.acked.iter().map(|range| range.end() + 1 - range.start()).sum();
         if acked > 0 && !self.working.definition().is_unacknowledged() {
-            self.statistics.get_or_insert_default().finished += acked - applied.dead_lettered;
+            self.statistics.get_or_insert_default().note_finished(acked - applied.dead_lettered);
         }
         self.count(Loss::Exhausted, applied.exhausted.len() - applied.acked_and_kept);
         self.count(Loss::DeadLettered, applied.dead_lettered as usize);
@@ -192,7 +192,7 @@ impl Leader {
         definition: &Arc<Definition>,
         update: &Update,
     ) {
-        let previous = self.working.update(definition, update);
+        let previous = self.working.update(definition, update, ctx.now());
         let (now, before, config) = (ctx.now(), &previous.config, &definition.config);
         self.is_refiltering = false;
         if before.filters() != config.filters() {

@@ -110,7 +110,7 @@ impl Round<'_> {
         let mut candidate = self.candidate(ctx, rest)?;
         let message = &mut candidate.message;
         if self.is_excluded(message) {
-            self.working.unpark(message, self.now);
+            self.working.unpark(message.sequence, (&*message).into(), self.now);
             return Ok(0);
         }
         if candidate.delivery == 1 && self.working.scheduler().is_some_and(|own| own.must_hold(message)) {

@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 use api::duration::Nanos;
 use api::jetstream::consumer::ConsumerInfo;
 use api::jetstream::health::ConsumerHealth;
-use api::jetstream::jobs::{JobState, Jobs};
+use api::jetstream::jobs::{JobState, Jobs, KeyJobs};
 use store::Timestamp;
 
 use super::Leader;
 use super::ages::OldestMessage;
-use super::scheduler::{Offer, Scheduler};
+use super::scheduler::{Availability, Offer, Scheduler};
+use super::working::WorkingCopy;
 use crate::consumer::context::{Context, Loss};
 use crate::consumer::state::job::JobState as Phase;
 use crate::consumer::state::progress::{Pending, State};
@@ -22,11 +23,15 @@ use crate::problems::{ConsumerFacts, Outcomes, RecentOutcomes, Sample, Samples};
 const EXAMINED_MAX: usize = 1 << 18;
 /// The workers that one report lists.
 const WORKERS_MAX: usize = 1000;
+/// The keys that it lists.
+const KEYS_MAX: usize = 10;
 
 #[derive(Debug, Default)]
 pub(super) struct Statistics {
     /// Clients' acks that have committed in this term.
-    pub(super) finished: u64,
+    finished: u64,
+    /// The cancelled jobs that have yet to commit. They are logged as acks.
+    pub(super) cancelled: u64,
     pub(super) naks: u64,
     pub(super) timed_out: u64,
     /// The attempts that workers have terminated with a dead letter.
@@ -39,8 +44,8 @@ pub(super) struct Statistics {
     /// The oldest running and the oldest retrying job, unless that is the oldest pending one.
     oldest_in_state: Option<Box<[OldestMessage; 2]>>,
     oldest_parked: OldestMessage,
-    /// The oldest parked job that no key holds up, unless that is the oldest parked one.
-    oldest_ready: Option<Box<OldestMessage>>,
+    /// The two first jobs of [`Availability`], unless they are the oldest parked one.
+    oldest_ready: Option<Box<[OldestMessage; 2]>>,
     pub(super) oldest_waiting: OldestMessage,
     /// The delivery count and time of the attempts that have reported progress, which restarts their ack wait.
     pub(super) delivered_at: BTreeMap<u64, (u32, Timestamp)>,
@@ -54,6 +59,7 @@ impl Leader {
         ctx: &mut Context<'_>,
         info: &ConsumerInfo,
     ) -> (ConsumerHealth, ConsumerFacts) {
+        self.working.advance(ctx.now());
         let (state, settings) = (self.working.state(), &self.working.definition().settings);
         let (unfinished, mut unused) = (info.num_pending + state.pending.len() as u64, Statistics::default());
         let statistics = match &mut self.statistics {
@@ -74,31 +80,35 @@ impl Leader {
         let older = |one: Option<Nanos>, other: Option<Nanos>| Some(one?.max(other?));
         let undelivered = older(parked, unread);
         let waiting = JobState { count: info.num_pending, oldest: undelivered };
-        let scheduler = self.working.scheduler();
-        let (held, first_ready) =
-            scheduler.map_or_else(|| (0, state.parked.first()), Scheduler::availability);
-        let ready = match first_ready {
-            None => Some(Nanos::ZERO),
-            first if first == state.parked.first() => parked,
-            first => statistics.oldest_ready.get_or_insert_default().age_of_held(ctx, state, first),
-        };
-        let (oldest_waiting, now) = (older(ready, unread), ctx.now());
-        let ack_wait = |own: &Pending| nanos(settings.wait(own.count).unwrap_or(0));
-        let due = self.working.redeliveries();
-        let first_due = due.iter().next().and_then(|job| state.pending.get(&job));
-        let due_age = first_due.map(|own| now.saturating_since(own.at).saturating_sub(ack_wait(own)));
+        let (scheduler, now) = (self.working.scheduler(), ctx.now());
+        let Availability { held, held_due, first, first_released } = scheduler.map_or_else(
+            || Availability { first: state.parked.first(), ..Availability::default() },
+            Scheduler::availability,
+        );
+        let [ready, released] =
+            [(0, first), (1, first_released.map(|(_, job)| job))].map(|(at, job)| match job {
+                None => Some(Nanos::ZERO),
+                job if job == state.parked.first() => parked,
+                job => statistics.oldest_ready.get_or_insert_default()[at].age_of_held(ctx, state, job),
+            });
+        // The time for which a rule has held a job back says nothing about the workers.
+        let released = released
+            .map(|age| first_released.map_or(age, |(at, _)| age.min(now.saturating_since(at).into())));
+        let oldest_waiting = older(older(ready, released), unread);
+        let due =
+            if info.paused { 0 } else { self.working.redeliveries().len().saturating_sub(held_due) as u64 };
         let available = match info.paused {
             true => JobState { count: 0, oldest: Some(Nanos::ZERO) },
             false => JobState {
-                count: info.num_pending.saturating_sub(held as u64) + due.len() as u64,
-                oldest: older(oldest_waiting, Some(due_age.unwrap_or_default().into())),
+                count: info.num_pending.saturating_sub(held as u64) + due,
+                oldest: older(oldest_waiting, Some(longest_due(&self.working, now))),
             },
         };
         let recent = statistics.recent_outcomes(now);
         let jobs = Jobs {
             waiting,
             available: Some(available),
-            due: if info.paused { 0 } else { due.len() as u64 },
+            due,
             recent_attempts: recent.attempts,
             recent_failures: recent.failed,
             ..statistics.jobs(ctx, state, pending)
@@ -160,11 +170,34 @@ impl Leader {
             (Reverse(one.running), &one.id).cmp(&(Reverse(other.running), &other.id))
         });
         jobs.workers.truncate(WORKERS_MAX);
-        jobs.keys = self.working.scheduler().map(Scheduler::largest).unwrap_or_default();
+        jobs.keys = self.largest_keys(KEYS_MAX);
+    }
+
+    /// The fairness keys with the most unfinished jobs.
+    pub(crate) fn largest_keys(&self, count: usize) -> Vec<KeyJobs> {
+        self.working.scheduler().map(|own| own.largest(count)).unwrap_or_default()
     }
 }
 
+/// How long the first available retry has waited for a worker.
+fn longest_due(working: &WorkingCopy, now: Timestamp) -> Nanos {
+    let since = working.redeliveries().iter().take(EXAMINED_MAX).find_map(|job| {
+        let pending = working.state().pending.get(&job)?;
+        let due_at =
+            pending.at.saturating_add(nanos(working.definition().settings.wait(pending.count).unwrap_or(0)));
+        working.scheduler().map_or(Some(due_at), |own| own.available_since(job, due_at))
+    });
+    now.saturating_since(since.unwrap_or(now)).into()
+}
+
 impl Statistics {
+    /// Counts committed acks.
+    #[inline]
+    pub(super) fn note_finished(&mut self, acks: u64) {
+        self.finished += acks.saturating_sub(self.cancelled);
+        self.cancelled = self.cancelled.saturating_sub(acks);
+    }
+
     /// Must precede a progress report for this message.
     pub(super) fn note_progress(&mut self, state: &State, sequence: u64) {
         let Some(pending) = state.pending.get(&sequence) else { return };

@@ -8,8 +8,11 @@ use super::ack::{Acknowledgement, Verb, acknowledge, is_filtered_out, terminate}
 use super::advisory::Delivery;
 use super::dead_letters::NO_DELIVERY;
 use super::pull::PullMessage;
+use super::wire::{JOB_ENDED, send_status};
 use crate::consumer::context::{Context, Loss};
+use crate::consumer::state::job::JobState;
 use crate::consumer::state::progress::Holder;
+use crate::consumer::state::replays::is_alias;
 use crate::consumer::subjects::AckTokens;
 
 impl Leader {
@@ -39,9 +42,20 @@ impl Leader {
             (Verb::Next(body), Some(reply)) => {
                 self.pull(ctx, PullMessage { reply, headers: &[], body, holder })
             }
+            (Verb::Progress, Some(reply)) if self.has_ended(sequence) => {
+                send_status(ctx, reply.clone(), JOB_ENDED)
+            }
             (_, Some(reply)) if is_confirmed => self.working.journal.confirm(ctx, reply.clone()),
             _ => {}
         }
+    }
+
+    /// Whether a job of a fair consumer has been finished, cancelled or removed.
+    fn has_ended(&self, job: u64) -> bool {
+        let state = self.working.state();
+        self.working.definition().settings.is_fair()
+            && (is_alias(job) || job <= state.delivered.stream)
+            && state.state_of(job) == JobState::Absent
     }
 
     /// Executes the ack of a delivered message. Returns false if it must not be confirmed.
@@ -56,6 +70,7 @@ impl Leader {
         let (now, working, delivery) =
             (ctx.now(), &mut self.working, Delivery { stream: sequence, consumer, count });
         self.receivers.touch(&working.definition().config, now);
+        working.advance(now);
         if matches!(verb, Verb::Ack | Verb::Next(_) | Verb::Nak(_) | Verb::Terminate(_)) {
             working.release_displaced(sequence, now);
         }
@@ -101,6 +116,7 @@ impl Leader {
             let worker = self.workers.find(headers).filter(|_| body.is_empty());
             if let Some(worker) = worker {
                 ctx.store.meter().spend(self.working.state().pending.len() as u64 / 8);
+                self.working.advance(ctx.now());
                 self.working.abandon(worker);
             }
             return;

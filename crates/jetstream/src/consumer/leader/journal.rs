@@ -15,6 +15,7 @@ use crate::consumer::state::command::{Batch, Operation};
 use crate::consumer::state::committed::Committed;
 use crate::consumer::state::definition::Definition;
 use crate::consumer::state::progress::{Cause, Position};
+use crate::consumer::state::settings::Settings;
 use crate::effect::{Effect, Send};
 
 /// A consumer with unlogged deliveries logs its position this long after the first of them.
@@ -177,9 +178,10 @@ fn ordered(effect: &Effect) -> Option<(&Bytes, usize)> {
 
 /// Whether a consumer's deliveries wait for their commit.
 pub(super) fn holds_deliveries(ctx: &Context<'_>, definition: &Definition) -> bool {
-    let keeps_order = definition.settings.pending_per_key_max == 1;
-
-    (ctx.facts.replicated || keeps_order)
+    let Settings { pending_per_key_max, rules, .. } = &definition.settings;
+    // After a crash, a forgotten delivery would run beside the next jobs of its key.
+    let limits_running = || *pending_per_key_max == 1 || rules.as_ref().is_some_and(|own| own.limits_running);
+    (ctx.facts.replicated || limits_running())
         && !definition.is_unacknowledged()
         && !definition.config.flow_control
 }

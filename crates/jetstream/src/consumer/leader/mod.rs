@@ -17,6 +17,7 @@ pub(super) mod handover;
 mod health;
 mod inactivity;
 mod input;
+pub(super) mod job_query;
 mod journal;
 mod pace;
 mod priority;
@@ -27,7 +28,7 @@ mod reading;
 mod receiver;
 mod receivers;
 mod redelivery_queue;
-mod scheduler;
+pub(super) mod scheduler;
 pub(super) mod wire;
 mod workers;
 mod working;
@@ -48,17 +49,19 @@ use self::health::Statistics;
 use self::journal::{Journal, holds_deliveries};
 use self::pace::Pace;
 use self::receivers::Receivers;
+use self::scheduler::Backlog;
 use self::wire::{CONSUMER_DELETED, LEADERSHIP_CHANGE};
 use self::workers::Workers;
 use self::working::WorkingCopy;
 use super::context::{Context, Loss};
 use super::state::committed::Committed;
 use super::state::initial_list::INITIAL_LISTED_MAX;
+use super::state::key::name_of;
 use super::state::progress::{Holder, State};
 use super::state::report::Report;
 use super::state::settings::Settings;
 use crate::reader::Reader;
-use crate::waiting::Charge;
+use crate::waiting::{Charge, may_park};
 
 /// A consumer while this replica leads its stream.
 #[derive(Debug)]
@@ -142,6 +145,26 @@ impl Leader {
     /// Removes the replayed jobs for whose subject `is_purged` holds.
     pub(crate) fn purge_replayed(&mut self, ctx: &Context<'_>, is_purged: impl Fn(&[u8]) -> bool) {
         self.working.purge_replayed(ctx, is_purged);
+    }
+
+    /// The unfinished jobs of a subject's key, if its rule limits them.
+    pub(crate) fn backlog(&self, subject: &[u8]) -> Option<Backlog<'_>> {
+        self.working.scheduler()?.backlog(subject)
+    }
+
+    /// Whether a subject has this fairness key.
+    pub(crate) fn has_key(&self, subject: &[u8], key: &[u8]) -> bool {
+        let settings = &self.working.definition().settings;
+        settings.filter.matches(subject)
+            && settings.fairness.as_ref().is_some_and(|form| *name_of(form, subject) == *key)
+    }
+
+    /// Counts a proposed message in the backlog of its key, if there is memory for that.
+    pub(crate) fn handle_proposed(&mut self, ctx: &Context<'_>, sequence: u64, subject: &[u8]) {
+        let [_, bytes] = self.working.job_bytes();
+        if may_park(ctx.outside.limits(), usize::MAX, bytes) {
+            self.working.scheduler_mut().into_iter().for_each(|own| own.expect(sequence, subject));
+        }
     }
 
     /// The state and report with the uncommitted changes.

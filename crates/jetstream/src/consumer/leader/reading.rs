@@ -17,6 +17,16 @@ const SEARCH_MAX: usize = 512;
 impl Round<'_> {
     /// Reads the keys that the scheduler lacks: of the jobs in the state, and then of a fair consumer's new ones.
     pub(super) fn read_keys(&mut self, ctx: &mut Context<'_>) -> Rest {
+        self.working.advance(self.now);
+        let (rest, searched) = (self.read_within_step(ctx), self.cursor.searched());
+        self.working
+            .scheduler_mut()
+            .into_iter()
+            .for_each(|own| own.note_read(searched, rest == Rest::Nothing));
+        rest
+    }
+
+    fn read_within_step(&mut self, ctx: &mut Context<'_>) -> Rest {
         let is_fair = self.committed.definition().settings.is_fair();
         let reserved = if is_fair { ctx.store.meter().left_in_step() / 2 } else { 0 };
         loop {

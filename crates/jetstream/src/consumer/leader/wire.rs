@@ -11,6 +11,8 @@ use crate::effect::{Effect, Send};
 pub const LEADERSHIP_CHANGE: &[u8] = b"NATS/1.0 409 Leadership Change\r\n\r\n";
 /// Status for pull requests whose consumer or stream is deleted.
 pub const CONSUMER_DELETED: &[u8] = b"NATS/1.0 409 Consumer Deleted\r\n\r\n";
+/// Status for the progress report of a job that is no longer pending. Every client library makes an error of 503.
+pub(super) const JOB_ENDED: &[u8] = b"NATS/1.0 503 Job Has Ended\r\n\r\n";
 
 /// Publishes a status line, which is a header block.
 pub(crate) fn send_status(ctx: &mut Context<'_>, subject: Bytes, headers: impl Into<Bytes>) {

@@ -57,15 +57,26 @@ impl Workers {
 
     /// Each connection without its counts.
     pub(super) fn describe(&self) -> HashMap<Holder, Worker> {
-        let worker = |description: &[u8]| {
-            let mut parts = description.splitn(3, |own| *own == b' ');
-            let [id, address, name] =
-                [(); 3].map(|()| String::from_utf8_lossy(parts.next().unwrap_or_default()).into_owned());
-            Worker { id, address, name, ..Worker::default() }
-        };
         let all = self.0.iter().flat_map(|table| &table.holders);
         all.map(|(description, holder)| (*holder, worker(description))).collect()
     }
+
+    /// One connection without its counts.
+    pub(super) fn get(&self, holder: Holder) -> Option<Worker> {
+        self.0
+            .as_ref()?
+            .holders
+            .iter()
+            .find(|(_, own)| **own == holder)
+            .map(|(description, _)| worker(description))
+    }
+}
+
+fn worker(description: &[u8]) -> Worker {
+    let mut parts = description.splitn(3, |own| *own == b' ');
+    let [id, address, name] =
+        [(); 3].map(|()| String::from_utf8_lossy(parts.next().unwrap_or_default()).into_owned());
+    Worker { id, address, name, ..Worker::default() }
 }
 
 fn description_in(headers: &[u8]) -> Option<&[u8]> {

@@ -43,6 +43,7 @@ impl AckFloor {
             Operation::Acked { first, .. } | Operation::DeadLettered { sequence: first } if has_finished => {
                 self.finished(state, first);
             }
+            Operation::Unparked { sequence } => self.finished(state, sequence),
             Operation::AckedUpTo { sequence } if has_finished || sequence > self.0.stream => {
                 self.finished_up_to(state, sequence);
             }

@@ -1,12 +1,10 @@
 //! The ordering key or fairness key of a message.
 
+use std::borrow::Cow;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use api::jetstream::consumer::OrderingKey;
 use codec::header;
-
-/// A longer key is cut in reports.
-const NAME_BYTES_MAX: usize = 64;
 
 /// The hash of a key. A collision only makes two keys wait for each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -15,6 +13,13 @@ pub(crate) struct Key(u64);
 impl Key {
     /// The key of all jobs, if the consumer has none of this kind.
     pub(crate) const NONE: Self = Self(0);
+
+    /// The fairness key with this [name](name_of).
+    pub(crate) fn of_name(name: &[u8]) -> Self {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(name);
+        Self(hasher.finish())
+    }
 }
 
 /// A job's ordering key and fairness key.
@@ -25,14 +30,14 @@ pub(crate) struct Keys {
 }
 
 /// The text of a key that is taken from the subject.
-pub(crate) fn name_of(form: &OrderingKey, subject: &[u8]) -> Box<[u8]> {
+pub(crate) fn name_of<'a>(form: &OrderingKey, subject: &'a [u8]) -> Cow<'a, [u8]> {
     let token = |position: &u8| subject.split(|byte| *byte == b'.').nth(usize::from(*position) - 1);
-    let tokens = match form {
-        OrderingKey::Tokens(positions) => positions.iter().map(token).collect::<Option<Vec<_>>>(),
-        OrderingKey::Subject | OrderingKey::Header(_) => None,
+    let OrderingKey::Tokens(positions) = form else { return subject.into() };
+    let name = match &positions[..] {
+        [position] => token(position).map(Cow::from),
+        _ => positions.iter().map(token).collect::<Option<Vec<_>>>().map(|tokens| tokens.join(&b'.').into()),
     };
-    let name = tokens.map_or_else(|| subject.to_vec(), |tokens| tokens.join(&b'.'));
-    name[..name.len().min(NAME_BYTES_MAX)].into()
+    name.unwrap_or(subject.into())
 }
 
 pub(crate) fn key_of(ordering: &OrderingKey, subject: &[u8], header_block: &[u8]) -> Key {

@@ -19,6 +19,7 @@ pub(super) mod passed;
 pub(super) mod progress;
 pub(super) mod replays;
 pub(super) mod report;
+pub(super) mod rules;
 pub(super) mod sequence_set;
 pub(super) mod sequences;
 pub(super) mod settings;

@@ -1,5 +1,6 @@
 //! A consumer's configuration in the form that the state machine uses.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig, OrderingKey, PriorityPolicy, ReplayPolicy};
@@ -7,6 +8,7 @@ use api::jetstream::stream::Retention;
 use store::Timestamp;
 use store::stream::Filter;
 
+use super::rules::Rules;
 use crate::consumer::context::Context;
 
 /// The percentage at which every acknowledgement is sampled.
@@ -33,6 +35,8 @@ pub(crate) struct Settings {
     ordering: Option<Box<OrderingKey>>,
     /// `fairness_key`.
     pub(crate) fairness: Option<Box<OrderingKey>>,
+    /// `key_rules`.
+    pub(crate) rules: Option<Arc<Rules>>,
     /// A message that is given up becomes a dead letter.
     pub(crate) dead_letters: bool,
     /// The percentage of acknowledgements that are sampled.
@@ -55,7 +59,7 @@ impl Settings {
             filter: filter_of(config),
             ack: config.ack_policy,
             ack_wait: if config.ack_policy == AckPolicy::None { 0 } else { config.ack_wait.0.max(0) },
-            backoff: config.backoff.iter().map(|wait| wait.0.max(0)).collect(),
+            backoff: config.ack_waits().iter().map(|wait| wait.0.max(0)).collect(),
             deliver_max: u32::try_from(config.max_deliver).ok().filter(|max| *max > 0).unwrap_or(u32::MAX),
             pending_max: unlimited(config.max_ack_pending),
             pending_per_key_max: if explicit {
@@ -65,6 +69,7 @@ impl Settings {
             },
             ordering: config.ordering_key.parse().ok().map(Box::new),
             fairness: config.fairness_key.parse().ok().filter(|_| explicit).map(Box::new),
+            rules: Rules::parse(&config.key_rules).map(Arc::new),
             dead_letters: explicit && !config.dead_letter_subject.is_empty(),
             sample: sample(&config.sample_freq),
             priority: config.priority_policy,
@@ -80,6 +85,11 @@ impl Settings {
 
     pub(crate) fn is_fair(&self) -> bool {
         self.fairness.is_some()
+    }
+
+    /// Whether a key rule sets `backlog`.
+    pub(crate) fn limits_backlogs(&self) -> bool {
+        self.rules.as_ref().is_some_and(|rules| rules.limits_backlogs)
     }
 
     /// Whether it delivers out of stream order, and so parks messages.

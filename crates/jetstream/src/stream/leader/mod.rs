@@ -11,6 +11,7 @@ mod dead_letters;
 mod expiry;
 mod import;
 mod import_parts;
+mod job_queries;
 mod late_ttls;
 mod message;
 mod outcome;
@@ -45,6 +46,7 @@ use batch::{AtomicBatches, FastBatches};
 pub(super) use consumer_requests::admit_consumer;
 use expiry::Expirer;
 use import_parts::ImportParts;
+use job_queries::JobQueries;
 use late_ttls::LateTtls;
 pub use message::Publish;
 use pending::{PendingCommand, PendingCommands};
@@ -82,6 +84,7 @@ pub(super) struct Leader {
     /// Reads beyond a turn's budget. They see the state of a later turn.
     reads: Queue<(Token, Request)>,
     pub(super) descriptions: Descriptions,
+    job_queries: JobQueries,
     atomic_batches: AtomicBatches,
     fast_batches: FastBatches,
     expirer: Expirer,
@@ -117,6 +120,7 @@ impl Leader {
             waiting: Queue::default(),
             reads: Queue::default(),
             descriptions: Descriptions::default(),
+            job_queries: JobQueries::default(),
             atomic_batches: AtomicBatches::default(),
             fast_batches: FastBatches::default(),
             expirer: Expirer::default(),
@@ -357,6 +361,7 @@ impl Leader {
         self.descriptions.refuse(effects, to_requests);
         let reads = std::iter::from_fn(|| self.reads.pop_front());
         let unordered = reads.chain(self.watchers.waiting.drain(..)).map(|(token, _)| token);
+        let unordered = unordered.chain(self.job_queries.take_all());
         for token in unordered.chain(self.proposer.pending.take_requests()).chain(self.retirements.take_all())
         {
             effects.push(Effect::Reply(token, Err(to_requests.clone())));

@@ -227,6 +227,10 @@ impl Proposer {
         if ctx.state.facts.replicated && ctx.state.consumers.are_waited_for() {
             self.offer(ctx, sequence, &message, &accepted);
         }
+        if ctx.state.consumers.limits_backlogs() {
+            let (consumers, mut ctx) = ctx.consumers();
+            consumers.proposed(&mut ctx, sequence, &message.subject);
+        }
         if let Some(counter) = accepted.counter {
             self.pending.set_counter(message.subject.clone(), sequence, counter);
         }

@@ -51,6 +51,15 @@ impl Leader {
         true
     }
 
+    /// Continues the input that has waited for a consumer to count its keys' backlogs. Returns true if there was any.
+    pub(crate) fn retry_after_count(&mut self, ctx: &mut Context<'_>, gets: &mut PendingGets) -> bool {
+        let waiting = self.waiting.len();
+        if ctx.state.consumers.limits_backlogs() && !ctx.state.is_paused() {
+            while !ctx.env.effects.is_entry_full() && self.retry_waiting(ctx, gets) {}
+        }
+        self.waiting.len() < waiting
+    }
+
     /// Proposes or refuses a publish. Returns it unchanged if it must wait.
     #[inline]
     fn try_publish(&mut self, ctx: &mut Context<'_>, mut publish: Publish) -> Option<Publish> {

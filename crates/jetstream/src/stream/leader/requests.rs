@@ -147,6 +147,7 @@ impl Leader {
             Request::ResetConsumer { consumer, sequence } => {
                 consumers::reset(ctx, proposer, token, &consumer, sequence)
             }
+            Request::Jobs(request) => return self.job_queries.begin(ctx, token, *request),
             Request::StreamInfo(_)
             | Request::WithHealth(..)
             | Request::Lineage { .. }
@@ -244,7 +245,15 @@ impl Leader {
     /// Whether reads, watchers or descriptions wait for a later turn.
     #[inline]
     pub(crate) fn has_waiting_reads(&self) -> bool {
-        !self.reads.is_empty() || !self.watchers.waiting.is_empty() || !self.descriptions.is_empty()
+        !self.reads.is_empty()
+            || !self.watchers.waiting.is_empty()
+            || !self.descriptions.is_empty()
+            || !self.job_queries.is_empty()
+    }
+
+    /// Continues the requests about keys and jobs. Returns true if another turn can do more.
+    pub(crate) fn continue_job_queries(&mut self, ctx: &mut Context<'_>) -> bool {
+        self.job_queries.advance(ctx, &mut self.proposer)
     }
 
     /// Continues the answers that describe consumers. Returns true if another turn can do more.
@@ -261,6 +270,9 @@ impl Leader {
         request: Request,
         monitored_at: Option<Timestamp>,
     ) {
+        if let Request::Jobs(request) = request {
+            return self.job_queries.begin(ctx, token, *request);
+        }
         let start = ctx.env.effects.queue.len();
         let info = |ctx: &Context<'_>| self.stream_info(&ctx.state, ctx.health, ctx.now());
         let unlogged = &self.proposer.tallies.changed;

@@ -59,6 +59,15 @@ pub(super) fn of_stream(ctx: &Context<'_>, unlogged: Option<&Notes>) -> StreamHe
     health.removed_unread =
         unlogged.removed.as_deref().or(notes.removed.as_deref()).copied().unwrap_or_default();
     health.unwanted = unlogged.unwanted.as_deref().or(notes.unwanted.as_deref()).copied().unwrap_or_default();
+    if problems::is_nearly_full(ctx.state.config(), ctx.state.store.state()) {
+        let keys = ctx
+            .state
+            .consumers
+            .iter()
+            .filter_map(|own| Some((own.name(), own.leader()?.largest_keys(1).pop()?)));
+        health.largest_key =
+            keys.max_by_key(|(_, key)| key.unfinished()).map(|(name, key)| (name.to_owned(), key));
+    }
     if let Some((subject, count)) = find_unmatched_jobs(ctx) {
         let detail =
             format!("Jobs on {subject} match no consumer's filter, and stay in the work queue: {count}.");

@@ -23,7 +23,7 @@ use crate::request::{HealthDetail, Request, Response, Token, check_get};
 use crate::source::keeps_position;
 use crate::source::receipt::{Origin, Receipt};
 
-/// Whether [`answer`] serves this request.
+/// Whether [`answer`] serves this request, or a leader does so like a read.
 pub(super) fn is_read(request: &Request) -> bool {
     matches!(
         request,
@@ -34,6 +34,7 @@ pub(super) fn is_read(request: &Request) -> bool {
             | Request::DirectGet { .. }
             | Request::ConsumerInfo { .. }
             | Request::ListConsumers { .. }
+            | Request::Jobs(_)
     )
 }
 

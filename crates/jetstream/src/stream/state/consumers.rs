@@ -51,6 +51,8 @@ pub(crate) struct Consumers {
     /// The numbers of direct consumers, which the API hides, and of internal ones, which no limit counts.
     hidden: usize,
     internal: usize,
+    /// The number of consumers whose key rules limit backlogs.
+    limiting: usize,
     next_id: u64,
     /// The consumers serve clients. It affects advisories and deliveries, never committed state.
     is_leading: bool,
@@ -159,6 +161,7 @@ impl Consumers {
         self.index(id, consumer.filter());
         self.pushing.extend(pushed(id, consumer));
         self.names.insert(consumer.name().into(), id);
+        self.limiting += usize::from(consumer.limits_backlogs());
         // An update cannot change these properties.
         self.hidden += usize::from(consumer.config().direct);
         self.internal += usize::from(consumer.config().is_internal());
@@ -202,6 +205,7 @@ impl Consumers {
         self.names.remove(slot.consumer.name());
         self.hidden -= usize::from(slot.consumer.config().direct);
         self.internal -= usize::from(slot.consumer.config().is_internal());
+        self.limiting -= usize::from(slot.consumer.limits_backlogs());
         self.unindex(id, slot.consumer.filter());
         if let Some(pushed) = pushed(id, &slot.consumer) {
             self.pushing.remove(&pushed);
@@ -310,8 +314,10 @@ impl Consumers {
 
     /// Gives a consumer a new configuration and updates the indexes. Returns its previous filter.
     pub(crate) fn update(&mut self, ctx: &mut Context<'_>, id: u64, update: Update) -> Option<Filter> {
-        let indexed = |consumer: &Consumer| (consumer.filter().clone(), pushed(id, consumer));
-        let (before, pushed_before) = self.get(id).map(indexed)?;
+        let indexed = |consumer: &Consumer| {
+            (consumer.filter().clone(), pushed(id, consumer), consumer.limits_backlogs())
+        };
+        let (before, pushed_before, was_limiting) = self.get(id).map(indexed)?;
         self.call(ctx, id, |consumer, ctx| {
             consumer.finish_update(ctx, update);
             ctx.effects.push(Effect::ConsumerAdded(
@@ -320,7 +326,8 @@ impl Consumers {
                 Arc::clone(consumer.config()),
             ));
         });
-        let (after, pushed) = self.get(id).map(indexed)?;
+        let (after, pushed, is_limiting) = self.get(id).map(indexed)?;
+        self.limiting = self.limiting + usize::from(is_limiting) - usize::from(was_limiting);
         if before != after {
             self.unindex(id, &before);
             self.index(id, &after);
@@ -416,6 +423,27 @@ impl Consumers {
         let mut ids = Ids(Vec::new());
         self.filtered.matching(subject, &mut ids);
         ids.0.iter().any(needs)
+    }
+
+    /// Whether the key rules of any consumer limit backlogs.
+    #[inline]
+    pub(crate) fn limits_backlogs(&self) -> bool {
+        self.limiting > 0
+    }
+
+    /// Those of them whose filter matches, with their ids.
+    pub(crate) fn limiting(&self, subject: &[u8]) -> impl Iterator<Item = (u64, &Consumer)> {
+        let wanting = self.wanting(subject).into_iter().filter_map(|id| Some((id, self.get(id)?)));
+        wanting.filter(|(_, consumer)| consumer.limits_backlogs())
+    }
+
+    /// Counts a proposed message in the backlogs of its keys.
+    pub(crate) fn proposed(&mut self, ctx: &mut Context<'_>, sequence: u64, subject: &[u8]) {
+        for id in Vec::from_iter(self.limiting(subject).map(|(id, _)| id)) {
+            self.call(ctx, id, |own, ctx| {
+                own.on_leader(|leader| leader.handle_proposed(ctx, sequence, subject))
+            });
+        }
     }
 
     /// Whether a client waits for the messages of any consumer.

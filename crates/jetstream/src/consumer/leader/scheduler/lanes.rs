@@ -100,20 +100,14 @@ impl Lanes {
         Some((job, self.take(job, lane)?))
     }
 
-    /// Drops the held jobs up to this one. Returns their fairness keys, each with a number of jobs.
-    pub(super) fn purge(&mut self, up_to: u64) -> Vec<(Key, usize)> {
+    /// Drops the held jobs up to this one.
+    pub(super) fn purge(&mut self, up_to: u64) {
         let purged =
             self.by_key.iter().filter(|(_, own)| own.held.first().is_some_and(|first| first <= up_to));
-        let purged = Vec::from_iter(purged.map(|(key, _)| *key)).into_iter().map(|key| {
-            self.change(key, |lane| {
-                let before = lane.held.len();
-                lane.held.remove_up_to(up_to);
-                (lane.share, before - lane.held.len())
-            })
-        });
-        let by_lane = purged.collect();
-        let Some(headers) = &mut self.headers else { return by_lane };
-        headers.extract_if(..=up_to, |_, _| true).map(|(_, keys)| (keys.share, 1)).collect()
+        for key in Vec::from_iter(purged.map(|(key, _)| *key)) {
+            self.change(key, |lane| lane.held.remove_up_to(up_to));
+        }
+        self.headers.iter_mut().for_each(|headers| headers.extract_if(..=up_to, |_, _| true).for_each(drop));
     }
 
     /// Adds the keys with pending jobs and the busiest ones. Returns how many of its jobs could be pending at once.

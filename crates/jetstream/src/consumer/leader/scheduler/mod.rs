@@ -3,24 +3,31 @@
 //!
 //! Only the leader has a scheduler. It [reads](unread) the keys of the jobs in its state, and then follows each [`Change`].
 //!
-//! A parked job is either *ready* in its [share](shares), or *held* in its [lane](lanes). A fair consumer parks its whole
+//! A parked job is either *ready* in its [share](share), or *held* in its [lane](lanes). A fair consumer parks its whole
 //! backlog, and looks at a job's ordering key only at its turn. A held job becomes ready again when its lane has room, and
 //! occupies the lane from then on.
 
+mod backlogs;
 mod lanes;
 mod report;
+mod share;
 mod shares;
 mod unread;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::jetstream::consumer::OrderingKey;
 use hashbrown::HashMap;
+use store::Timestamp;
 use store::stream::Message;
 
+use self::backlogs::Arrivals;
+pub(crate) use self::backlogs::Backlog;
 use self::lanes::Lanes;
-use self::shares::Shares;
+pub(super) use self::report::Availability;
 pub(super) use self::shares::{Next, Offer};
+use self::shares::{Policy, Shares};
 pub(super) use self::unread::Unread;
 use crate::consumer::state::displaced::Displaced;
 use crate::consumer::state::job::{Change, JobState};
@@ -52,14 +59,20 @@ pub(super) struct Scheduler {
     keyless: BTreeSet<u64>,
     lanes: Lanes,
     shares: Shares,
+    arrivals: Arrivals,
     pub(super) unread: Unread,
     /// The state has jobs whose message could not be read.
     has_gaps: bool,
 }
 
 impl Scheduler {
-    /// One that has yet to read the keys, if the consumer needs one.
-    pub(super) fn new(settings: &Settings, displaced: &Displaced) -> Option<Box<Self>> {
+    /// One that has yet to read the keys, if the consumer needs one. `delivered_at` is the time of the last delivery.
+    pub(super) fn new(
+        settings: &Settings,
+        displaced: &Displaced,
+        now: Timestamp,
+        delivered_at: Option<Timestamp>,
+    ) -> Option<Box<Self>> {
         let mut scheduler = settings.parks().then(|| {
             Box::new(Self {
                 ordering: settings.limits_keys().then(|| settings.ordering().clone()),
@@ -67,23 +80,44 @@ impl Scheduler {
                 active: BTreeMap::new(),
                 keyless: BTreeSet::new(),
                 lanes: Lanes::new(settings.pending_per_key_max, settings.orders_by_header()),
-                shares: Shares::default(),
+                shares: Shares::new(now, delivered_at),
+                arrivals: Arrivals::new(now),
                 unread: Unread::ALL,
                 has_gaps: false,
             })
         })?;
-        scheduler.set_pending_max(settings.pending_max);
+        scheduler.set_limits(settings);
         displaced.sequences().for_each(|job| scheduler.displace(job, displaced.key(job)));
         Some(scheduler)
     }
 
-    pub(super) fn set_pending_max(&mut self, pending_max: usize) {
-        self.shares.set_retrying_max(if self.fairness.is_some() { pending_max } else { usize::MAX });
+    /// Takes over `max_ack_pending` and the key rules.
+    pub(super) fn set_limits(&mut self, settings: &Settings) {
+        let retrying_max = if self.fairness.is_some() { settings.pending_max } else { usize::MAX };
+        self.shares.set_policy(Policy { retrying_max, rules: settings.rules.clone() });
+    }
+
+    /// The time that it was last told.
+    pub(super) fn now(&self) -> Timestamp {
+        self.shares.now
+    }
+
+    /// Must precede the changes of this time. Returns true if a key may start a job again.
+    pub(super) fn advance(&mut self, now: Timestamp) -> bool {
+        self.arrivals.advance(now);
+        self.shares.advance(now)
+    }
+
+    /// When [`Self::advance`] is due.
+    pub(super) fn first_timeout(&self) -> Option<Timestamp> {
+        let counting = self.arrivals.counts_until().filter(|_| self.limits_backlogs());
+        self.shares.first_timer().into_iter().chain(counting).min()
     }
 
     /// Its memory for the pending jobs, and for all keys and the parked jobs.
     pub(super) fn bytes(&self) -> [usize; 2] {
-        [self.active.len() * KEYED_BYTES, size_of::<Self>() + self.lanes.bytes() + self.shares.bytes()]
+        let keys = self.lanes.bytes() + self.shares.bytes() + self.arrivals.bytes();
+        [self.active.len() * KEYED_BYTES, size_of::<Self>() + keys]
     }
 
     /// The parked jobs that it knows.
@@ -111,7 +145,7 @@ impl Scheduler {
 
     /// How many more jobs may run.
     pub(super) fn free(&self) -> usize {
-        self.shares.retrying_max.saturating_sub(self.shares.in_attempt)
+        self.shares.policy.retrying_max.saturating_sub(self.shares.in_attempt)
     }
 
     /// The job of the key whose turn it is, among the offers up to `allowed`.
@@ -119,18 +153,28 @@ impl Scheduler {
         self.shares.next(allowed, self.free())
     }
 
-    fn keys(&self, Source { subject, headers }: Source<'_>) -> Keys {
-        let key = |form: &Option<OrderingKey>| {
-            form.as_ref().map_or(Key::NONE, |form| key_of(form, subject, headers))
-        };
-        Keys { lane: key(&self.ordering), share: key(&self.fairness) }
+    /// The fairness key of a subject, if the consumer has one.
+    pub(super) fn name_of<'a>(&self, subject: &'a [u8]) -> Option<Cow<'a, [u8]>> {
+        self.fairness.as_ref().map(|form| name_of(form, subject))
+    }
+
+    fn lane_of(&self, Source { subject, headers }: Source<'_>) -> Key {
+        self.ordering.as_ref().map_or(Key::NONE, |form| key_of(form, subject, headers))
+    }
+
+    fn share_of(&self, subject: &[u8]) -> Key {
+        self.name_of(subject).map_or(Key::NONE, |name| Key::of_name(&name))
+    }
+
+    fn keys(&self, source: Source<'_>) -> Keys {
+        Keys { lane: self.lane_of(source), share: self.share_of(source.subject) }
     }
 
     /// Whether an undelivered job has to wait for its ordering key.
     pub(super) fn must_hold(&self, message: &Message) -> bool {
         self.ordering.is_some()
             && !self.active.contains_key(&message.sequence)
-            && self.lanes.is_busy(self.keys(message.into()).lane)
+            && self.lanes.is_busy(self.lane_of(message.into()))
     }
 
     /// Follows a change of the state. `source` is needed if the job was absent or parked.
@@ -160,7 +204,8 @@ impl Scheduler {
 
     fn add(&mut self, job: u64, state: JobState, source: Source<'_>) {
         let keys = self.keys(source);
-        let name = || self.fairness.as_ref().map(|form| name_of(form, source.subject)).unwrap_or_default();
+        let name =
+            || self.fairness.as_ref().map(|form| name_of(form, source.subject).into()).unwrap_or_default();
         self.shares.open(keys.share, name);
         if state == JobState::Parked && self.fairness.is_none() && self.lanes.is_busy(keys.lane) {
             self.hold_with(job, keys);
@@ -204,7 +249,7 @@ impl Scheduler {
         if to.is_none() {
             self.active.remove(&job);
             while let Some((next, keys)) = self.lanes.take_next(keys.lane) {
-                self.shares.change(keys.share, |share| (share.held -= 1, share.ready.insert(next)));
+                self.shares.change(keys.share, |share| (share.held.remove(next), share.ready.insert(next)));
                 self.occupy(next, keys, JobState::Parked);
             }
         }
@@ -216,7 +261,7 @@ impl Scheduler {
     }
 
     fn hold_with(&mut self, job: u64, keys: Keys) {
-        self.shares.change(keys.share, |share| (share.held += 1, share.ready.remove(job)));
+        self.shares.change(keys.share, |share| (share.held.insert(job), share.ready.remove(job)));
         self.lanes.hold(job, keys);
     }
 
@@ -225,7 +270,7 @@ impl Scheduler {
         if self.shares.change(keys.share, |share| share.ready.remove(job)) == Some(false)
             && let Some(keys) = self.lanes.take(job, keys.lane)
         {
-            self.shares.change(keys.share, |share| share.held -= 1);
+            self.shares.change(keys.share, |share| share.held.remove(job));
         }
     }
 
@@ -252,9 +297,7 @@ impl Scheduler {
 
     /// All messages up to this one have left the stream.
     pub(super) fn purge(&mut self, up_to: u64) {
-        for (share, jobs) in self.lanes.purge(up_to) {
-            self.shares.change(share, |share| share.held -= jobs);
-        }
+        self.lanes.purge(up_to);
         let active = self.active.range(..=up_to).filter(|(_, (_, state))| *state != JobState::Absent);
         Vec::from_iter(active.map(|(job, _)| *job)).into_iter().for_each(|job| self.shift(job, None));
         self.shares.purge(up_to);

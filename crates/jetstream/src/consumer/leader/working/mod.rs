@@ -75,8 +75,10 @@ impl WorkingCopy {
         let mut displaced = committed.displaced().clone();
         committed.displaced().sequences().for_each(|sequence| displaced.cancel_delay(sequence, now));
 
+        // A checkpoint does not have the time of the last delivery.
+        let delivered_at = committed.report().delivered_at.or((state.delivered.consumer > 0).then_some(now));
         Self {
-            scheduler: Scheduler::new(&definition.settings, &displaced),
+            scheduler: Scheduler::new(&definition.settings, &displaced, now, delivered_at),
             definition,
             state,
             queue: RedeliveryQueue::default(),
@@ -101,6 +103,17 @@ impl WorkingCopy {
     #[inline]
     pub(super) fn scheduler(&self) -> Option<&Scheduler> {
         self.scheduler.as_deref()
+    }
+
+    #[inline]
+    pub(super) fn scheduler_mut(&mut self) -> Option<&mut Scheduler> {
+        self.scheduler.as_deref_mut()
+    }
+
+    /// Tells the scheduler the time, by which it measures rates and shares.
+    #[inline]
+    pub(super) fn advance(&mut self, now: Timestamp) {
+        self.is_ready |= self.scheduler.as_mut().is_some_and(|own| own.advance(now));
     }
 
     /// Changes a job. `source` is needed if it is absent or parked. The caller records the operation for the followers.
@@ -210,30 +223,41 @@ impl WorkingCopy {
     }
 
     /// Drops a parked message, which stays in the stream.
-    pub(super) fn unpark(&mut self, message: &Message, now: Timestamp) {
-        self.apply(message.sequence, &Event::Unpark, Some(message.into()));
-        self.journal.record(Operation::Unparked { sequence: message.sequence }, now);
+    pub(super) fn unpark(&mut self, sequence: u64, source: Source<'_>, now: Timestamp) {
+        if self.apply(sequence, &Event::Unpark, Some(source)).is_some() {
+            self.report.floor.finished(&self.state, sequence);
+            self.journal.record(Operation::Unparked { sequence }, now);
+        }
+    }
+
+    /// Finishes a job that the position has passed, whatever its state. A worker that has it keeps its ordering key.
+    pub(super) fn cancel(&mut self, ctx: &Context<'_>, job: u64, subject: &[u8]) {
+        let now = ctx.now();
+        self.displace(ctx, job, Some(subject));
+        self.unpark(job, Source { subject, headers: b"" }, now);
+        if self.apply(job, &Event::Ack, None).is_some_and(|change| change.from.is_pending()) {
+            self.report.floor.finished(&self.state, job);
+        }
+        self.journal.record(Operation::Acked { first: job, count: 1 }, now);
     }
 
     /// Follows [`Committed::reclaim`].
     pub(super) fn reclaim(&mut self, job: u64, is_wanted: bool) {
         if self.state.reclaim(job, is_wanted) && is_wanted {
             self.report.floor.limit_to(&self.state);
+            let (settings, delivered_at) = (&self.definition.settings, self.report.delivered_at);
+            let now = self.scheduler().map(Scheduler::now).unwrap_or_default();
             (self.scheduler, self.is_ready) =
-                (Scheduler::new(&self.definition.settings, &self.displaced), true);
+                (Scheduler::new(settings, &self.displaced, now, delivered_at), true);
         }
     }
 
     /// Removes the replayed jobs of purged subjects.
     pub(super) fn purge_replayed(&mut self, ctx: &Context<'_>, is_purged: impl Fn(&[u8]) -> bool) {
-        let now = ctx.now();
         let jobs =
             self.state.replays().into_iter().flat_map(|own| own.jobs().values()).map(|job| &job.message);
         for message in Vec::from_iter(jobs.filter(|own| is_purged(&own.subject)).cloned()) {
-            self.displace(ctx, message.sequence, Some(&message.subject));
-            self.unpark(&message, now);
-            self.apply(message.sequence, &Event::Ack, None);
-            self.journal.record(Operation::Acked { first: message.sequence, count: 1 }, now);
+            self.cancel(ctx, message.sequence, &message.subject);
         }
     }
 
@@ -350,7 +374,13 @@ impl WorkingCopy {
     }
 
     /// Follows an applied update, and returns the previous definition.
-    pub(super) fn update(&mut self, definition: &Arc<Definition>, update: &Update) -> Arc<Definition> {
+    pub(super) fn update(
+        &mut self,
+        definition: &Arc<Definition>,
+        update: &Update,
+        now: Timestamp,
+    ) -> Arc<Definition> {
+        self.advance(now);
         let has_other_jobs = update.refilter(&mut self.state);
         if has_other_jobs {
             self.report.floor.limit_to(&self.state);
@@ -360,9 +390,11 @@ impl WorkingCopy {
         if has_other_jobs
             || (old.pending_per_key_max, &old.fairness) != (new.pending_per_key_max, &new.fairness)
         {
-            self.scheduler = Scheduler::new(new, &self.displaced);
-        } else if old.pending_max != new.pending_max {
-            self.scheduler.iter_mut().for_each(|own| own.set_pending_max(new.pending_max));
+            self.scheduler = Scheduler::new(new, &self.displaced, now, self.report.delivered_at);
+        } else if (old.pending_max, &self.definition.config.key_rules)
+            != (new.pending_max, &definition.config.key_rules)
+        {
+            self.scheduler.iter_mut().for_each(|own| own.set_limits(new));
         }
         self.is_ready = true;
         std::mem::replace(&mut self.definition, Arc::clone(definition))

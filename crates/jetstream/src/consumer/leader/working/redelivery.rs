@@ -12,6 +12,7 @@ use crate::consumer::leader::advisory::{self, Delivery};
 use crate::consumer::leader::deadlines::Overdue;
 use crate::consumer::leader::receiver::Idle;
 use crate::consumer::leader::redelivery_queue::RedeliveryQueue;
+use crate::consumer::leader::scheduler::Scheduler;
 use crate::consumer::state::command::Operation;
 use crate::consumer::state::job::Event;
 use crate::consumer::state::progress::{Cause, Holder};
@@ -28,12 +29,14 @@ impl WorkingCopy {
     }
 
     pub(crate) fn first_deadline(&self) -> Option<Timestamp> {
-        self.deadlines.first().into_iter().chain(self.displaced.first().map(|(end, _)| end)).min()
+        let (displaced, keys) = (self.displaced.first(), self.scheduler().and_then(Scheduler::first_timeout));
+        [self.deadlines.first(), displaced.map(|(end, _)| end), keys].into_iter().flatten().min()
     }
 
     /// Queues the overdue messages. Those of one call are queued in stream order, whatever their deadlines
     /// were. Returns the number of attempts that have timed out.
     pub(crate) fn check_overdue(&mut self, ctx: &mut Context<'_>, now: Timestamp) -> u64 {
+        self.advance(now);
         while let Some((_, sequence)) = self.displaced.first().filter(|(end, _)| *end <= now) {
             self.release_displaced(sequence, now);
         }
@@ -98,7 +101,10 @@ impl WorkingCopy {
         let Some(count) = pending.map(|pending| pending.count) else { return false };
         advisory::naked(ctx, &self.definition, delivery);
         let has_failed = self.end_attempt(sequence);
-        match delay.filter(|delay| *delay > 0) {
+        let delays = self.definition.config.nak_delays();
+        let backoff = delays.get((count as usize).saturating_sub(1)).or(delays.last()).map(|delay| delay.0);
+        let backoff = backoff.filter(|_| count < self.definition.settings.deliver_max);
+        match delay.filter(|delay| *delay > 0).or(backoff.filter(|delay| *delay > 0)) {
             Some(delay) => self.delay_retry(sequence, delay, now),
             None if count >= self.definition.settings.deliver_max => self.give_up(ctx, sequence),
             None => {

@@ -3,6 +3,7 @@
 //! Every check is a function of a read-only [`View`] and a [`PublishRequest`]. Single, batched and sourced messages
 //! run the checks in different orders, each that of nats-server, because a client sees the first error.
 
+mod backlog;
 mod capacity;
 mod dead_letter;
 mod expectations;
@@ -220,6 +221,9 @@ pub(super) fn sourced(
 fn accept(view: &View<'_>, request: &PublishRequest<'_>, options: Options) -> Result<Accepted, Rejection> {
     let Options { id, increment, ttl, is_schedule, rollup } = options;
     let rollup = if is_schedule { Rollup::Subject } else { rollup };
+    if view.state.consumers.limits_backlogs() {
+        backlog::check(view, request.subject)?;
+    }
     capacity::check(view, request, rollup, Timers { has_ttl: ttl.is_some(), is_schedule })?;
     let known = request.known;
     let traits = Traits {

@@ -1,0 +1,90 @@
+//! Counts a key's unfinished jobs for the `backlog` of its rule, from the moment at which the stream accepts them.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use store::Timestamp;
+
+use super::Scheduler;
+use crate::consumer::state::key::Key;
+
+/// How long publishes wait for a new scheduler to read the keys. Afterwards, the jobs that it has not read do not count.
+const COUNT_WAIT: Duration = Duration::from_secs(1);
+
+/// The unfinished jobs of a key that has a limit.
+#[derive(Debug)]
+pub(crate) struct Backlog<'a> {
+    pub(crate) key: Vec<u8>,
+    pub(crate) jobs: usize,
+    pub(crate) limit: usize,
+    /// The text of its rule.
+    pub(crate) rule: &'a str,
+    /// The count lacks jobs, and will soon have them.
+    pub(crate) is_counting: bool,
+}
+
+/// The accepted messages of keys with a limit that the consumer has yet to park, in order.
+#[derive(Debug)]
+pub(super) struct Arrivals {
+    messages: VecDeque<(u64, Key)>,
+    counts_until: Option<Timestamp>,
+}
+
+impl Arrivals {
+    pub(super) fn new(now: Timestamp) -> Self {
+        Self { messages: VecDeque::new(), counts_until: Some(now.saturating_add(COUNT_WAIT)) }
+    }
+
+    pub(super) fn advance(&mut self, now: Timestamp) {
+        self.counts_until.take_if(|until| *until <= now);
+    }
+
+    pub(super) fn counts_until(&self) -> Option<Timestamp> {
+        self.counts_until
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.messages.capacity() * size_of::<(u64, Key)>()
+    }
+}
+
+impl Scheduler {
+    pub(super) fn limits_backlogs(&self) -> bool {
+        self.shares.policy.rules.as_ref().is_some_and(|rules| rules.limits_backlogs)
+    }
+
+    /// `None` unless the subject's key has a limit.
+    pub(crate) fn backlog(&self, subject: &[u8]) -> Option<Backlog<'_>> {
+        let (name, policy) = (self.name_of(subject)?, &self.shares.policy);
+        let share = self.shares.by_key.get(&Key::of_name(&name));
+        let rule = policy.rule_at(share.map_or_else(|| policy.position(&name), |share| share.rule));
+        Some(Backlog {
+            limit: rule.backlog? as usize,
+            key: name.into_owned(),
+            jobs: share.map_or(0, |share| share.len()),
+            rule: &rule.text,
+            is_counting: self.arrivals.counts_until.is_some(),
+        })
+    }
+
+    /// Counts a proposed message until the consumer has read it.
+    pub(crate) fn expect(&mut self, sequence: u64, subject: &[u8]) {
+        let Some(Backlog { key: name, .. }) = self.backlog(subject) else { return };
+        let key = Key::of_name(&name);
+        self.shares.open(key, || name.into());
+        self.shares.change(key, |share| share.arriving += 1);
+        self.arrivals.messages.push_back((sequence, key));
+    }
+
+    /// The consumer has parked or passed the messages up to this one. With `is_all`, it knows the key of every stored job.
+    pub(crate) fn note_read(&mut self, last: u64, is_all: bool) {
+        let Arrivals { messages, counts_until } = &mut self.arrivals;
+        while let Some((_, key)) = messages.pop_front_if(|(sequence, _)| *sequence <= last) {
+            self.shares.change(key, |share| share.arriving -= 1);
+        }
+        if messages.capacity() > 4 * messages.len().max(16) {
+            messages.shrink_to(2 * messages.len());
+        }
+        counts_until.take_if(|_| is_all);
+    }
+}

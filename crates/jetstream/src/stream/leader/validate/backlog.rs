@@ -1,0 +1,38 @@
+//! Checks the `backlog` of the key rules that apply to a message.
+
+use api::error::jetstream::ErrorCode;
+
+use super::{Rejection, View};
+
+/// Refuses a message whose key has as many unfinished jobs as the rule of a consumer allows.
+pub(super) fn check(view: &View<'_>, subject: &[u8]) -> Result<(), Rejection> {
+    for (_, consumer) in view.state.consumers.limiting(subject) {
+        let Some((leader, backlog)) = consumer.leader().and_then(|own| Some((own, own.backlog(subject)?)))
+        else {
+            continue;
+        };
+        let mut jobs = backlog.jobs as u64;
+        if let Some(batch) = view.batch.filter(|batch| jobs + batch.messages >= backlog.limit as u64) {
+            jobs += batch
+                .subjects
+                .iter()
+                .filter(|(own, _)| leader.has_key(own, &backlog.key))
+                .map(|(_, count)| count)
+                .sum::<u64>();
+        }
+        if jobs >= backlog.limit as u64 {
+            let reason = format!(
+                "key {:?} has {jobs} unfinished jobs at consumer {:?}, and its rule {:?} allows {}; publish again when \
+                 some have finished",
+                String::from_utf8_lossy(&backlog.key),
+                consumer.name(),
+                backlog.rule,
+                backlog.limit
+            );
+            return Err(ErrorCode::KEY_BACKLOG_FULL.because(reason).into());
+        } else if backlog.is_counting {
+            return Err(Rejection::Wait);
+        }
+    }
+    Ok(())
+}
