@@ -75,7 +75,7 @@ async fn a_streams_option_works_in_every_spelling() {
 type Values = [(&'static str, Value); 3];
 
 /// The key and field of each option that an update can change.
-fn changeable() -> [(&'static str, &'static str, Values); 4] {
+fn changeable() -> [(&'static str, &'static str, Values); 6] {
     let seconds = |count: u64| json!(count * 1_000_000_000);
     [
         ("dead-letter-subject", "dead_letter_subject", ["a", "b", ""].map(|own| (own, json!(own)))),
@@ -86,7 +86,24 @@ fn changeable() -> [(&'static str, &'static str, Values); 4] {
         ),
         ("deadline", "deadline", [("90s", seconds(90)), ("1d2h", seconds(26 * 3600)), ("", json!(0))]),
         ("fairness-key", "fairness_key", ["subject", "tokens:1", ""].map(|own| (own, json!(own)))),
+        (
+            "key-rules",
+            "key_rules",
+            ["a weight=2; > running=1", "a rate=5/s", ""].map(|own| (own, json!(own))),
+        ),
+        ("nak-policy", "nak_policy", ["backoff", "backoff", ""].map(|own| (own, json!(own)))),
     ]
+}
+
+/// Creates the consumer `c` with the settings that this option needs, and returns its configuration.
+async fn create_for(js: &mut JetStream, field: &str, metadata: Value) -> Value {
+    let mut config = json!({"durable_name": "c", "ack_policy": "explicit", "metadata": metadata});
+    match field {
+        "key_rules" => config["metadata"]["myelin.dev/fairness-key"] = "subject".into(),
+        "nak_policy" => config["backoff"] = json!([1_000_000_000]),
+        _ => {}
+    }
+    js.consumer("S", config).await["config"].take()
 }
 
 #[test]
@@ -109,7 +126,7 @@ async fn the_changed_form_wins_when_a_client_echoes_the_other() {
     let (_server, mut js) = with_streams(&Target::myelin()).await;
     for ((key, field, values), by_field) in changeable().iter().flat_map(|own| [(own, false), (own, true)]) {
         let key = format!("myelin.dev/{key}");
-        let mut config = configure(&mut js, json!({&key: values[0].0})).await["config"].take();
+        let mut config = create_for(&mut js, field, json!({&key: values[0].0})).await;
         for (text, value) in &values[1..] {
             match by_field {
                 true => config[field] = value.clone(),
@@ -143,6 +160,7 @@ async fn long_official_clients_create_change_and_remove_every_option() {
             if output.status.success() { Ok(()) } else { Err(String::from_utf8(output.stderr).unwrap()) }
         };
         for (key, field, values) in changeable() {
+            create_for(&mut js, field, json!({})).await;
             for (text, value) in &values {
                 set("c", key, text).await.unwrap();
                 assert_eq!(
