@@ -6,6 +6,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use super::key_rule::KeyRule;
 use super::options::{AssetOptions, once_applied, once_created};
 pub use super::parts::AckPolicy;
 use super::span::Span;
@@ -109,7 +110,7 @@ pub struct ConsumerSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = -1))]
     pub max_deliver: Option<i64>,
-    /// Ack wait for each successive delivery. Overrides ackWait.
+    /// Ack wait for each successive delivery. Overrides ackWait, unless nakPolicy is set.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 10_000))]
     pub backoff: Vec<Span>,
@@ -186,6 +187,14 @@ pub struct ConsumerSpec {
     /// Jobs that wait for a retry then hold up only their own key. Requires Myelin servers and ackPolicy explicit.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub fairness_key: String,
+    /// Priorities, weights and limits for the values of fairnessKey. The first rule that matches a key applies.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 1000))]
+    pub key_rules: Vec<KeyRule>,
+    /// With `backoff`, a plain NAK waits for the attempt's backoff value, and ackWait bounds each attempt. Requires
+    /// Myelin servers and ackPolicy explicit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nak_policy: Option<NakPolicy>,
     /// Maximum number of unacknowledged messages per subject, or per key with orderingKey, where it defaults
     /// to 1. Requires Myelin servers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -223,6 +232,14 @@ pub enum DeliverPolicy {
     ByStartTime,
     /// With the newest message of each subject.
     LastPerSubject,
+}
+
+/// What a NAK without a delay waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum NakPolicy {
+    /// The backoff value of its attempt.
+    Backoff,
 }
 
 /// How fast messages are delivered.
@@ -293,6 +310,8 @@ impl Default for ConsumerSpec {
             dead_letter_subject: String::new(),
             ordering_key: String::new(),
             fairness_key: String::new(),
+            key_rules: Vec::new(),
+            nak_policy: None,
             deadline: None,
             max_ack_pending_per_subject: None,
             metadata: BTreeMap::new(),

@@ -9,6 +9,7 @@ pub mod account;
 pub mod buckets;
 pub mod consumer;
 mod definition;
+mod key_rule;
 pub mod options;
 pub mod parts;
 pub mod selector;

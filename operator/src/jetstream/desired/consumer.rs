@@ -4,12 +4,13 @@ use api::Time;
 use api::duration::Nanos;
 use api::jetstream::account::Limits;
 use api::jetstream::consumer::{
-    ConsumerConfig, DeliverPolicy, PriorityPolicy, ReplayPolicy, validate_create,
+    ConsumerConfig, DeliverPolicy, KeyRule, NAK_POLICY_BACKOFF, PriorityPolicy, ReplayPolicy, validate_create,
 };
 use api::jetstream::stream::StreamConfig;
 use crd::jetstream::ConsumerSpec;
 use crd::jetstream::consumer as spec;
 use crd::jetstream::status::EffectiveConfig;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::{SpecProblem, any_server, checked_name, metadata, nanos, omitted, problem, time};
 
@@ -83,6 +84,11 @@ pub fn consumer(spec: &ConsumerSpec, present: EffectiveConfig) -> Result<Desired
         dead_letter_subject: spec.dead_letter_subject.clone(),
         ordering_key: spec.ordering_key.clone(),
         fairness_key: spec.fairness_key.clone(),
+        key_rules: spec.key_rules.iter().zip(1..).map(key_rule).collect::<Result<Vec<_>, _>>()?.join("; "),
+        nak_policy: spec
+            .nak_policy
+            .map(|spec::NakPolicy::Backoff| NAK_POLICY_BACKOFF.to_owned())
+            .unwrap_or_default(),
         max_ack_pending_per_subject: spec.max_ack_pending_per_subject.unwrap_or(0),
         deadline: spec.deadline.as_ref().map_or(Ok(Nanos::ZERO), |own| nanos("deadline", own))?,
         metadata: metadata(&spec.metadata, &[])?,
@@ -114,6 +120,32 @@ fn filters(spec: &ConsumerSpec) -> Result<ConsumerConfig, SpecProblem> {
         }
     }
     Ok(config)
+}
+
+/// The text of the rule with this number. A separator in one of its words would begin another setting or rule.
+fn key_rule((rule, number): (&spec::KeyRule, usize)) -> Result<String, SpecProblem> {
+    let spec::KeyRule { pattern, priority, weight, running, rate, burst, backlog } = rule;
+    let rate = rate.as_ref().map(|rate| match rate {
+        IntOrString::Int(count) => count.to_string(),
+        IntOrString::String(text) => text.clone(),
+    });
+    if let Some(word) = rate.iter().chain([pattern]).find(|word| !KeyRule::is_valid_pattern(word)) {
+        let remedy =
+            "write a pattern such as acme or urgent.*, and a rate such as 10/s, without spaces or semicolons";
+        return Err(problem("keyRules", format!("has {word:?} in rule {number}: {remedy}")));
+    }
+    let [priority, weight, running, burst, backlog] =
+        [priority, weight, running, burst, backlog].map(|own| own.map(|own| own.to_string()));
+    let settings = [
+        ("priority", priority),
+        ("weight", weight),
+        ("running", running),
+        ("rate", rate),
+        ("burst", burst),
+        ("backlog", backlog),
+    ];
+    let settings = settings.into_iter().filter_map(|(name, value)| Some(format!(" {name}={}", value?)));
+    Ok(pattern.clone() + &String::from_iter(settings))
 }
 
 fn ack_wait(spec: &ConsumerSpec) -> Result<Nanos, SpecProblem> {
@@ -179,8 +211,12 @@ mod tests {
     fn every_extension_is_a_field_of_the_spec() {
         for extension in api::jetstream::consumer::Extension::ALL {
             let (field, example) = (extension.crd_field(), extension.example());
-            let value: Value = serde_json::from_str(example).unwrap_or_else(|_| example.into());
-            let config = read(json!({ "ackPolicy": "explicit", field: value })).unwrap();
+            let mut spec = json!({ "ackPolicy": "explicit", "fairnessKey": "subject", "backoff": ["1s"] });
+            spec[field] = match field {
+                "keyRules" => json!([{ "pattern": "acme", "weight": 3 }]),
+                _ => serde_json::from_str(example).unwrap_or_else(|_| example.into()),
+            };
+            let config = read(spec).unwrap();
             assert_eq!(
                 extension.value(&config),
                 example,
@@ -188,6 +224,35 @@ mod tests {
                  file, and run `make codegen`"
             );
         }
+    }
+
+    #[test]
+    fn key_rules_become_text_and_no_word_adds_a_rule() {
+        let rules = |rules: Value| {
+            read(json!({ "ackPolicy": "explicit", "fairnessKey": "tokens:2", "keyRules": rules }))
+                .map(|own| own.key_rules)
+        };
+        let all = json!({ "pattern": "a.*", "priority": -1, "weight": 2, "running": 0, "rate": "30/m", "burst": 4, "backlog": 9 });
+        assert_eq!(
+            rules(json!([all, { "pattern": ">", "rate": 5 }])).unwrap(),
+            "a.* priority=-1 weight=2 running=0 rate=30/m burst=4 backlog=9; > rate=5"
+        );
+        for (second, expected) in [
+            (json!({ "pattern": "b; c priority=9" }), "in rule 2: write a pattern"),
+            (json!({ "pattern": "b", "rate": "1 priority=9" }), "in rule 2: write a pattern"),
+            (json!({ "pattern": "b", "rate": "fast" }), "rule 2 (\"b rate=fast\") has the rate"),
+            (json!({ "pattern": "a" }), "rule 2 (\"a\") never applies"),
+        ] {
+            let problem = rules(json!([{ "pattern": "a" }, second])).unwrap_err();
+            assert!(problem.contains(expected), "{problem}");
+        }
+    }
+
+    #[test]
+    fn the_nak_policy_keeps_the_ack_wait_beside_backoff() {
+        let spec =
+            json!({ "ackPolicy": "explicit", "backoff": ["1s"], "nakPolicy": "backoff", "ackWait": "5m" });
+        assert_eq!(read(spec).unwrap().ack_wait, Nanos::from_secs(300));
     }
 
     #[test]
