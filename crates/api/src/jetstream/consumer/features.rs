@@ -3,7 +3,7 @@
 use super::{AckPolicy, ConsumerConfig, DeliverPolicy, Extension, KeyRules, NAK_POLICY_BACKOFF, OrderingKey};
 use crate::ApiError;
 use crate::error::jetstream::ErrorCode;
-use crate::jetstream::stream::StreamConfig;
+use crate::jetstream::stream::{Retention, StreamConfig};
 use crate::jetstream::{metadata_options, subjects};
 
 /// Longest subject for dead letters, in bytes.
@@ -19,21 +19,28 @@ pub(super) fn check(config: &ConsumerConfig, stream: &StreamConfig) -> Result<()
         Extension::AckPendingPerSubject => check_per_subject(config),
         Extension::Deadline => check_deadline(config),
         Extension::FairnessKey => check_fairness_key(config),
-        Extension::KeyRules => check_key_rules(config),
+        Extension::KeyRules => check_key_rules(config, stream),
         Extension::NakPolicy => check_nak_policy(config),
     })
 }
 
-fn check_key_rules(config: &ConsumerConfig) -> Result<(), ApiError> {
-    let problem = match config.key_rules.parse::<KeyRules>() {
-        Err(problem) => problem,
-        Ok(rules) if !rules.all().is_empty() && config.fairness_key.is_empty() => format!(
-            "require a fairness key; set one, such as {}=tokens:2, or remove the rules too",
-            Extension::FairnessKey.key()
-        ),
-        Ok(_) => return Ok(()),
-    };
-    Err(ErrorCode::CONSUMER_KEY_RULES_INVALID.because(problem))
+fn check_key_rules(config: &ConsumerConfig, stream: &StreamConfig) -> Result<(), ApiError> {
+    let refused = |problem: String| ErrorCode::CONSUMER_KEY_RULES_INVALID.because(problem);
+    let rules: KeyRules = config.key_rules.parse().map_err(refused)?;
+    if !rules.all().is_empty() && config.fairness_key.is_empty() {
+        let key = Extension::FairnessKey.key();
+        return Err(refused(format!(
+            "require a fairness key; set one, such as {key}=tokens:2, or remove the rules too"
+        )));
+    }
+    // The consumer of a work queue owns its messages. Elsewhere, the right to read a stream must not stop its publishers.
+    match rules.all().iter().position(|rule| rule.backlog.is_some()) {
+        Some(at) if stream.retention != Retention::WorkQueue => Err(refused(format!(
+            "are invalid: rule {} sets backlog, which needs a stream with work queue retention; remove that setting",
+            at + 1
+        ))),
+        _ => Ok(()),
+    }
 }
 
 fn check_nak_policy(config: &ConsumerConfig) -> Result<(), ApiError> {
@@ -276,6 +283,15 @@ mod tests {
         assert_eq!(rules("tokens:2", "a weight=2; >").0, 0);
         assert!(matches!(rules("", "a weight=2"), (20_011, text) if text.contains("require a fairness key")));
         assert!(matches!(rules("tokens:2", ">; a"), (20_011, text) if text.contains("rule 2")));
+        for (retention, code) in
+            [(Retention::WorkQueue, 0), (Retention::Interest, 20_011), (Retention::Limits, 20_011)]
+        {
+            let (found, text) = judge(|config, stream| {
+                (config.fairness_key, config.key_rules) = ("tokens:2".into(), "a; > backlog=5".into());
+                stream.retention = retention;
+            });
+            assert!(found == code && text.contains("rule 2 sets backlog") == (code > 0), "{text}");
+        }
         let policy = |policy: &str, delays: usize| {
             judge(|c, _| (c.nak_policy, c.backoff) = (policy.into(), vec![Nanos::from_secs(1); delays]))
         };
