@@ -33,7 +33,7 @@ pub enum Feature {
     OfflineRemovals,
     /// Consumers that remember the jobs behind their position, and their checkpoints.
     PassedJobs,
-    /// The consumer options `key_rules` and `nak_policy`.
+    /// The consumer options `key_rules` and `nak_policy`, and the requests about keys and jobs.
     KeyRules,
 }
 

@@ -290,7 +290,7 @@ impl Situation<'_> {
             && retrying.count + self.health.retrying > 0;
         let key = self.facts.keys.failing.as_ref().filter(|key| key.count >= FAILURES_MIN);
         let key = key.filter(|key| !are_most || 2 * key.count > key.total);
-        let relief = key.map_or_else(String::new, |key| {
+        let relief = key.filter(|key| !key.rule.contains(" rate=")).map_or_else(String::new, |key| {
             format!(
                 " Until the cause is repaired, {} saves its attempts and the workers' time.",
                 suggest(&key.name, "rate=1/m")

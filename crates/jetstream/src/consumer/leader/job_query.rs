@@ -53,6 +53,8 @@ pub(crate) struct JobQuery {
 enum Position {
     /// The first key from here on.
     Name(Bound<Arc<[u8]>>),
+    /// The notable keys, which are chosen once the leader has read all keys.
+    Notable,
     /// The last of these keys.
     Names(Vec<Arc<[u8]>>),
     /// The first job from this one on.
@@ -144,9 +146,7 @@ impl Leader {
         };
         let position = match (action, key, query.seq, &query.subject, &query.start) {
             (Action::Keys, Some(key), ..) => Position::Names(vec![key.as_bytes().into()]),
-            (Action::Keys, ..) if query.notable => {
-                Position::Names(self.working.scheduler().map(|own| own.notable()).unwrap_or_default())
-            }
+            (Action::Keys, ..) if query.notable => Position::Notable,
             (Action::Keys, .., None) => Position::Name(Bound::Unbounded),
             (Action::Keys, .., Some(start)) => {
                 Position::Name(Bound::Excluded(decode_key(start).ok_or_else(bad_start)?.into()))
@@ -231,6 +231,7 @@ impl Leader {
                     None => Position::End,
                 }
             }
+            Position::Notable => Position::Names(scheduler.map(|keys| keys.notable()).unwrap_or_default()),
             Position::Names(ref names) => match names.split_last() {
                 Some((name, _)) => {
                     self.add_key(ctx, own, &Arc::clone(name))?;

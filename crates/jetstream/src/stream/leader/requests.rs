@@ -84,6 +84,10 @@ impl Leader {
         if self.watchers.is_held_up {
             self.repeat_oldest_watcher(ctx, gets);
         }
+        // A cancellation goes before the next change of the consumers, or it could wait forever.
+        if self.job_queries.is_cancelling() {
+            self.continue_job_queries(ctx);
+        }
         while let Some(waiting) = self.proposer.pending.pop_request() {
             match waiting {
                 PendingCommand::Reply(token, response) => ctx.reply(token, Ok(*response)),

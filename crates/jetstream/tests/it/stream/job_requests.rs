@@ -2,7 +2,9 @@
 
 use api::jetstream::job_requests::{Action, Hold, Job, Page, State};
 use bytes::Bytes;
+use jetstream::Request;
 use jetstream::effect::Effect;
+use jetstream::request::Response;
 use serde_json::{Value, json};
 
 use crate::stream::harness::START;
@@ -214,6 +216,24 @@ fn a_cancellation_is_answered_after_its_commit() {
 }
 
 #[test]
+fn a_cancellation_does_not_wait_for_a_series_of_new_consumers() {
+    let mut queue = Tenants::on(r#""retention":"limits""#, json!({}), &[("a", 1)]);
+    queue.bench.request(Tenants::job_request(Action::Cancel, None, &json!({"seq": 1})).unwrap());
+    for number in 0..10 {
+        let config = serde_json::from_value(json!({"name": format!("r{number}")})).unwrap();
+        queue.bench.request(Request::CreateConsumer {
+            config,
+            action: Default::default(),
+            pedantic: false,
+            if_new: None,
+        });
+    }
+    let mut answers = queue.bench.settle().into_iter().filter(|own| matches!(own, Effect::Reply(..)));
+    let position = answers.position(|own| matches!(own, Effect::Reply(_, Ok(Response::Jobs(_)))));
+    assert!(position.is_some_and(|position| position < 3), "{position:?}");
+}
+
+#[test]
 fn a_large_cancellation_takes_pages_and_a_small_request_costs_the_same_beside_it() {
     let work = |backlog| {
         let mut queue = Tenants::new(json!({}), &[("a", backlog), ("b", 3)]);
@@ -235,7 +255,8 @@ fn a_large_cancellation_takes_pages_and_a_small_request_costs_the_same_beside_it
 fn an_answer_says_when_the_leader_lacks_keys() {
     let mut queue = Tenants::new(json!({}), &[("a", 100)]);
     queue.bench.restart();
-    assert!(queue.ask(Action::Keys, None, &json!({})).complete);
+    let page = queue.ask(Action::Keys, None, &json!({"notable": true}));
+    assert!(page.complete && page.keys[0].jobs.waiting == 100, "{page:?}");
     queue.bench.restart();
     queue.bench.world.limits.server.waiting_bytes_max = 0;
     let page = queue.ask(Action::Keys, None, &json!({}));
