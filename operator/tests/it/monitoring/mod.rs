@@ -133,7 +133,7 @@ async fn the_dashboard_alerts_and_reference_match_a_running_cluster() {
         "stream add filling --subjects filling --max-msgs 5 --discard new --defaults",
         "pub filling job --jetstream --count 4",
         "stream add small --subjects small --max-msgs 1 --defaults",
-        "consumer add small absent --pull --defaults",
+        "consumer add small absent --pull --defaults --metadata myelin.dev/fairness-key=subject --metadata myelin.dev/key-rules=named",
         "consumer add small faulty --pull --defaults --metadata myelin.dev/dead-letter-subject=full",
         "consumer add small late --pull --defaults --metadata myelin.dev/deadline=1s",
         "stream add orphan --mirror missing --defaults",
