@@ -79,6 +79,8 @@ Options of the shapes group, besides --messages, --entities, --row-seconds and -
   --streams-mib N         size of those together (default 10240)
   --filled-volume-mib N   volume that is filled; its bucket has 1000 keys for each MiB (default 1024)
 
+r3-tenants has a backlog of five times --messages, measures shares and rates for --seconds, and takes --unconfined.
+
 Groups and their cases (default: all but mqtt5, disk, steady, scale, readings and shapes; run leaves out cases that start or stop servers):
   core       publish-16 publish-128 publish-1024 deliver-16 deliver-128 deliver-1024 deliver-16k deliver-256k
              lagging-1k lagging-16k lagging-256k cli-1k cli-16k cli-256k fan-out-5 fan-out-100 queue-8
@@ -106,7 +108,7 @@ Groups and their cases (default: all but mqtt5, disk, steady, scale, readings an
   readings   readings-r1 readings-failover
   shapes     shapes-readers shapes-watchers-1 shapes-watchers-5 shapes-streams shapes-volume shapes-holds
              shapes-holds-memory
-  (no group) mqtt-fleet
+  (no group) mqtt-fleet r3-tenants
 
 Stores are created in TMPDIR: point it at the disk you want to measure. The cli cases run `nats` from PATH,
 and the r3-leader cases and the workloads, disk, steady and scale groups `bench-driver`, which is built from testing/bench/driver.
@@ -374,7 +376,7 @@ mod tests {
         assert_eq!(
             read("compare --ours a --reference b").unwrap().cases.len(),
             all().count()
-                - ["disk", "steady", "scale", "readings", "shapes", "mqtt5", "mqtt-fleet"]
+                - ["disk", "steady", "scale", "readings", "shapes", "mqtt5", "mqtt-fleet", "r3-tenants"]
                     .map(|name| find(name).unwrap().len())
                     .iter()
                     .sum::<usize>()

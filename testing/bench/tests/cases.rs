@@ -266,10 +266,42 @@ fn long_compare_measures_every_cluster_case() {
         ("r3-keys-workers", "percent of one"),
         ("r3-keys-election", "first delivery"),
         ("r3-fair-cost", "CPU per fair job"),
-        ("r3-fair-burst", "after the kill"),
+        ("r3-fair-cost", "CPU per job with rules"),
     ] {
         assert!(figure(&results, case, name) > 0.0, "{name} of {case}");
     }
+    assert!(figure_without_reference(&results, "r3-fair-burst", "after the kill") > 0.0);
+}
+
+/// A figure that only ours can have.
+fn figure_without_reference(results: &[Value], case: &str, name: &str) -> f64 {
+    let row = results.iter().find(|row| row["case"] == case && row["figure"] == name);
+    let row = row.unwrap_or_else(|| panic!("no {name} of {case} in {results:#?}"));
+    assert!(row["reference"].is_null(), "{row}");
+    row["ours"].as_f64().unwrap_or_else(|| panic!("{row}"))
+}
+
+fn assert_tenants_measured(options: &str) {
+    let results = compare_with(program(), "r3-tenants", &format!("--seconds 1 {options}"));
+    let figure = |name| figure_without_reference(&results, "r3-tenants", name);
+    for name in ["CPU per job with rules", "lookup by sequence", "lookup by subject", "urgent job"] {
+        assert!(figure(name) > 0.0, "{name}");
+    }
+    for name in ["percent error: of shares", "percent error: of rates"] {
+        assert!(figure(name) <= figure("percent error"), "{name}");
+    }
+}
+
+#[test]
+fn compare_measures_tenants() {
+    assert_tenants_measured("--unconfined");
+}
+
+/// Needs root.
+#[test]
+#[ignore = "long"]
+fn long_compare_measures_tenants_in_pods() {
+    assert_tenants_measured("");
 }
 
 /// Asserts that these figures of a case are above zero.

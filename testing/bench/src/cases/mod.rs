@@ -123,6 +123,8 @@ pub(crate) enum Case {
     Readings(Readings),
     /// A load that outgrows the default pod in two dimensions.
     Shape(Shape),
+    /// A large backlog under key rules, on three servers in the default pod.
+    Tenants,
 }
 
 /// A stream publish of a table row.
@@ -349,7 +351,7 @@ pub(crate) fn defaults() -> impl Iterator<Item = (&'static str, Case)> {
 /// All cases.
 pub(crate) fn all() -> impl Iterator<Item = (&'static str, Case)> {
     let named_only = MQTT_5.into_iter().chain(DISK).chain(STEADY).chain(SCALE).chain(READINGS).chain(SHAPES);
-    defaults().chain(named_only).chain([("mqtt-fleet", Case::Fleet)])
+    defaults().chain(named_only).chain([("mqtt-fleet", Case::Fleet), ("r3-tenants", Case::Tenants)])
 }
 
 /// The case or the group of cases with this name.
@@ -387,6 +389,7 @@ impl Case {
     pub(crate) fn controls_servers(self) -> bool {
         matches!(self, Self::Replicated(_) | Self::Transport(_) | Self::Mqtt(..) | Self::OperatorMode(_))
             || matches!(self, Self::Workload(_) | Self::Readings(_) | Self::Shape(_) | Self::Fleet)
+            || self == Self::Tenants
             || matches!(self, Self::JetStream(case) if case.restarts())
     }
 
@@ -416,6 +419,7 @@ impl Case {
             Self::Transport(case) => return case.run(Launcher { program, pinning }, settings),
             Self::Mqtt(case, version) => return case.run(version, Launcher { program, pinning }, settings),
             Self::Fleet => return fleet::run(Launcher { program, pinning }, settings),
+            Self::Tenants => return jetstream::tenants::run(Launcher { program, pinning }, settings),
             Self::OperatorMode(case) => return case.run(Launcher { program, pinning }, settings),
             Self::Workload(case) => return case.run(Launcher { program, pinning }, settings),
             Self::Readings(case) => return case.run(Launcher { program, pinning }, settings),
@@ -446,6 +450,7 @@ impl Case {
             | Self::OperatorMode(_)
             | Self::Readings(_)
             | Self::Shape(_)
+            | Self::Tenants
             | Self::Workload(_) => {
                 anyhow::bail!("the case starts its own servers: use bench compare")
             }

@@ -12,6 +12,7 @@ mod replicated;
 mod scale;
 mod start;
 mod steady;
+pub(super) mod tenants;
 
 use std::time::Duration;
 
