@@ -30,6 +30,7 @@ fn main() -> ExitCode {
     match arguments.first().map(String::as_str) {
         Some("backup") => return cli::backup_command::run(&arguments[1..], &FileLoader),
         Some("dead-letters") => return cli::dead_letters::run(&arguments[1..], &FileLoader),
+        Some("jobs") => return cli::jobs::run(&arguments[1..], &FileLoader),
         Some("migrate") => return cli::migrate::run(&arguments[1..], &FileLoader),
         Some("problems") => return cli::problems::run(&arguments[1..], &FileLoader),
         Some("request") => return cli::request::run(&arguments[1..], &FileLoader),

@@ -57,6 +57,19 @@ pub(crate) struct Endpoint {
     key: Option<PathBuf>,
     tls_first: bool,
     pub(super) domain: Option<String>,
+    inbox_prefix: Option<String>,
+}
+
+impl Endpoint {
+    /// For a command in which `--key` could be mistaken for the fairness key.
+    pub(crate) fn refuse_key_without_certificate(&self) -> Result<(), Usage> {
+        if self.key.is_some() && self.cert.is_none() {
+            return Err(Usage::error(
+                "--key is the private key of --cert; for a fairness key, use --fairness-key",
+            ));
+        }
+        Ok(())
+    }
 }
 
 impl EndpointFlags {
@@ -82,6 +95,8 @@ impl EndpointFlags {
         arguments.extend(FILES.map(file));
         arguments.push(option("tls-first").action(ArgAction::SetTrue).help("Start TLS before INFO"));
         arguments.push(option("domain").value_name("NAME").value_parser(domain).help("JetStream domain"));
+        let help = "Start of the reply subjects, for a user who may not subscribe to _INBOX.>";
+        arguments.push(option("inbox-prefix").value_name("PREFIX").value_parser(inbox_prefix).help(help));
         arguments
     }
 
@@ -116,6 +131,7 @@ impl EndpointFlags {
             key: file("key"),
             tls_first: matches.get_flag(&format!("{prefix}tls-first")),
             domain: text("domain"),
+            inbox_prefix: text("inbox-prefix"),
         }
     }
 
@@ -134,8 +150,15 @@ impl EndpointFlags {
 }
 
 fn domain(name: &str) -> Result<String, &'static str> {
-    let is_valid = subject::is_literal(name.as_bytes()) && !name.contains(char::is_whitespace);
-    is_valid.then(|| name.to_owned()).ok_or("use the server's jetstream.domain, without spaces or wildcards")
+    literal(name).ok_or("use the server's jetstream.domain, without spaces or wildcards")
+}
+
+fn inbox_prefix(prefix: &str) -> Result<String, &'static str> {
+    literal(prefix).ok_or("use a subject such as _INBOX_acme, without spaces, wildcards or a final dot")
+}
+
+fn literal(text: &str) -> Option<String> {
+    (subject::is_literal(text.as_bytes()) && !text.contains(char::is_whitespace)).then(|| text.to_owned())
 }
 
 /// Errors name files, never their content.
@@ -181,6 +204,9 @@ pub(super) fn connect_options(
     }
     if endpoint.tls_first {
         options = options.tls_first();
+    }
+    if let Some(prefix) = &endpoint.inbox_prefix {
+        options = options.custom_inbox_prefix(prefix);
     }
     Ok(options.request_timeout(None))
 }

@@ -138,11 +138,12 @@ const NAMES_WIDTH: usize = 44;
 pub fn usage(program: &str) -> String {
     let mut text = format!(
         "Usage: {program} [flags]\n       {program} healthcheck [url]\n       {program} backup --help\n       \
-         {program} dead-letters --help\n       {program} migrate --help\n       {program} problems --help\n       \
-         {program} request --help\n       {program} set-aside --help\n\n\
+         {program} dead-letters --help\n       {program} jobs --help\n       {program} migrate --help\n       \
+         {program} problems --help\n       {program} request --help\n       {program} set-aside --help\n\n\
          healthcheck exits with 0 if the URL answers 200 (default {HEALTH_URL_DEFAULT}).\n\
          backup creates, restores, lists, verifies and exports backups in object storage.\n\
          dead-letters lists, replays and discards the dead letters in a stream.\n\
+         jobs lists a consumer's fairness keys and jobs, cancels jobs, and changes key rules.\n\
          migrate copies JetStream data from a running nats-server cluster.\n\
          problems lists what is wrong with streams and consumers, worst first.\n\
          request sends a JetStream request in the system account, without a system user.\n\

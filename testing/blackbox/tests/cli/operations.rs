@@ -36,6 +36,9 @@ async fn help_and_the_store_directory_have_the_same_flags_everywhere() {
         (&["set-aside", "list", "--store-dir", store], "Copies set aside: 0"),
         (&["set-aside", "list", "--store_dir", store], "Copies set aside: 0"),
         (&["dead-letters", "--help"], "-s, --server"),
+        (&["--help"], "jobs --help"),
+        (&["jobs", "--help"], "cancel"),
+        (&["jobs", "cancel", "--help"], "-s, --server"),
         (&["backup", "create", "--help"], "--password"),
         (&["migrate", "--help"], "--from-user"),
     ] {

@@ -44,6 +44,7 @@ mod groups;
 mod imports;
 mod isolation;
 mod jobs;
+mod jobs_command;
 mod key_rules;
 mod large_upgrade;
 mod lifecycle;
