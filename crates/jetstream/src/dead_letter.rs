@@ -59,12 +59,14 @@ impl DeadLetter {
             stream: self.text("Stream").into(),
             consumer: self.text("Consumer").into(),
             original_subject: self.text("Subject").into(),
+            key: self.text("Key").into(),
             reason: format!("{} {}", self.text("Reason"), self.text("Term-Reason")).trim_end().into(),
             size: self.0.data.len() as u64,
         };
         let holds = |wanted: &Option<String>, test: &dyn Fn(&str) -> bool| wanted.as_deref().is_none_or(test);
         let is_match = holds(&filter.stream, &|name| name == summary.stream)
             && holds(&filter.consumer, &|name| name == summary.consumer)
+            && holds(&filter.key, &|key| key.as_bytes() == self.field("Key"))
             && holds(&filter.exact_reason, &|text| text == summary.reason)
             && holds(&filter.reason, &|text| summary.reason.contains(text))
             && holds(&filter.original_subject, &|own| {

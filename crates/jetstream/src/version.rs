@@ -35,6 +35,8 @@ pub enum Feature {
     PassedJobs,
     /// The consumer options `key_rules` and `nak_policy`, and the requests about keys and jobs.
     KeyRules,
+    /// Requests that select or count dead letters by fairness key.
+    LetterKeys,
 }
 
 impl Feature {
@@ -48,6 +50,7 @@ impl Feature {
             | Self::FinalLogs
             | Self::OfflineRemovals
             | Self::PassedJobs
+            | Self::LetterKeys
             | Self::KeyRules => ClusterVersion(7),
         }
     }

@@ -13,7 +13,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use serde_json::json;
 
-use crate::command::output::{Progress, counted, printable, table};
+use crate::command::output::{Progress, counted, printable, printable_json, table};
 use crate::command::{self, ApiClient, Endpoint, SERVERS, Usage, print, print_note, time};
 use crate::loader::Loader;
 
@@ -85,6 +85,7 @@ fn definition() -> Command {
             option("original-subject", "FILTER", "Only those that had this subject").value_parser(filter),
             option("original-stream", "NAME", "Only those from this stream"),
             option("consumer", "[STREAM/]NAME", "Only those of this consumer"),
+            option("fairness-key", "KEY", "Only those of this fairness key"),
             option("reason", "TEXT", "Only those whose reason contains this text"),
             option("exact-reason", "TEXT", "Only those with this whole reason"),
             option("contains", "TEXT", "Only those whose payload contains this text"),
@@ -103,6 +104,7 @@ fn definition() -> Command {
             option("wait", "DURATION", "How long a replay waits for workers to make room")
                 .default_value("1m")
                 .value_parser(config::parse_long_duration),
+            flag("by-key", "Counts by fairness key instead of by reason"),
             flag("republish", "Replays by storing the jobs again, so that every consumer receives them"),
             flag("json", "Prints a JSON object for each listed dead letter, or for the result"),
             flag("force", "Confirms a discard"),
@@ -118,18 +120,22 @@ fn parse(arguments: &[String]) -> Result<Options, Usage> {
         (_, true) => return Err(Usage::error("--republish is an option of replay")),
         (name, false) => Action::ALL.into_iter().find(|own| own.as_str() == name).unwrap_or_default(),
     };
-    if action == Action::Discard && !matches.get_flag("force") {
+    if action != Action::Count && matches.get_flag("by-key") {
+        return Err(Usage::error("--by-key is an option of count; --fairness-key selects one key"));
+    } else if action == Action::Discard && !matches.get_flag("force") {
         return Err(Usage::error(
             "discard deletes the matching dead letters for good; check them with count, then add --force and its --end-seq",
         ));
     }
+    let endpoint = SERVERS.read_or_localhost(&matches);
+    endpoint.refuse_key_without_certificate()?;
     Ok(Options {
         action,
         stream: text("stream").to_owned(),
         filter: filter(&matches)?,
         wait: matches.get_one("wait").copied().unwrap_or_default(),
         is_json: matches.get_flag("json"),
-        endpoint: SERVERS.read_or_localhost(&matches),
+        endpoint,
     })
 }
 
@@ -150,6 +156,8 @@ fn filter(matches: &ArgMatches) -> Result<Filter, Usage> {
         original_subject: text("original-subject"),
         stream,
         consumer,
+        key: text("fairness-key"),
+        by_key: matches.get_flag("by-key"),
         reason: text("reason"),
         exact_reason: text("exact-reason"),
         contains: text("contains"),
@@ -228,7 +236,7 @@ async fn add_pages(
 fn list(options: &Options, letter: &Summary) {
     let Summary { seq, stream, consumer, original_subject, reason, .. } = letter;
     match options.is_json {
-        true => print(&json!(letter).to_string()),
+        true => print(&printable_json(&json!(letter))),
         false => print(&printable(&format!("{seq}  {stream}/{consumer}  {original_subject}  {reason}"))),
     }
 }
@@ -240,18 +248,28 @@ fn report(options: &Options, total: &mut Page) {
     match options.action {
         Action::List if options.is_json => {}
         _ if options.is_json => {
-            print(&json!({"count": count, "end_seq": end_seq, "groups": groups, "kept": kept}).to_string());
+            print(&printable_json(
+                &json!({"count": count, "end_seq": end_seq, "groups": groups, "kept": kept}),
+            ));
         }
         Action::Count => {
             print(&format!("{letters} up to --end-seq {end_seq}"));
             let row = |own: &Group| {
-                [own.count.to_string(), format!("{}/{}", own.stream, own.consumer), own.reason.clone()]
+                let name = if options.filter.by_key { &own.key } else { &own.reason };
+                [own.count.to_string(), format!("{}/{}", own.stream, own.consumer), name.clone()]
             };
-            table(["COUNT", "CONSUMER", "REASON"], groups.iter().map(row).collect());
+            let name = if options.filter.by_key { "KEY" } else { "REASON" };
+            table(["COUNT", "CONSUMER", name], groups.iter().map(row).collect());
+            let others = count.saturating_sub(groups.iter().map(|own| own.count).sum());
+            if others > 0 {
+                print(&format!(
+                    "\n{others} more are not in the first {GROUPS_MAX} groups; narrow the filter."
+                ));
+            }
         }
         action => {
             print(&format!("{letters} {action}ed"));
-            for Group { stream, consumer, reason, count, first_seq } in kept {
+            for Group { stream, consumer, reason, count, first_seq, .. } in kept {
                 print(&printable(&format!(
                     "{count} kept, the first at sequence {first_seq}: {reason} ({stream}/{consumer})"
                 )));

@@ -18,7 +18,7 @@ policy! {
     Action {
         /// Describes each.
         List = "list",
-        /// Counts them by consumer and reason.
+        /// Counts them by consumer, and by reason or key.
         Count = "count",
         /// Returns each job to the consumer that gave it up.
         Replay = "replay",
@@ -42,6 +42,8 @@ impl Action {
 }
 
 /// The body of every request. A misspelt field is refused, because ignoring it would select more.
+///
+/// Servers pass it on to each other, so the fields that the last release lacks are left out unless they are set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Filter {
@@ -53,6 +55,12 @@ pub struct Filter {
     pub stream: Option<String>,
     /// The consumer that gave it up.
     pub consumer: Option<String>,
+    /// The job's fairness key. The empty one selects the letters without a key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// A count groups by key instead of by reason.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub by_key: bool,
     /// A part of the reason.
     pub reason: Option<String>,
     /// The whole reason, as a [`Group`] has it.
@@ -113,21 +121,27 @@ pub struct Summary {
     pub consumer: String,
     /// The job's subject.
     pub original_subject: String,
+    /// The job's fairness key, if its consumer had one.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub key: String,
     /// `max_deliver`, or `terminated` and the worker's text.
     pub reason: String,
     /// The bytes of the payload.
     pub size: u64,
 }
 
-/// The dead letters of one consumer that share a reason.
+/// The dead letters of one consumer that share a reason, or a key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
     /// The jobs' stream.
     pub stream: String,
     /// The consumer that gave them up.
     pub consumer: String,
-    /// The reason.
+    /// The reason. It is empty in a count by key.
     pub reason: String,
+    /// The fairness key, in a count by key.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub key: String,
     /// Their number.
     pub count: u64,
     /// The lowest of their sequences.
@@ -137,8 +151,8 @@ pub struct Group {
 impl Group {
     /// Adds this group to its like in `groups`, or appends it. Returns true if it was appended.
     pub fn merge_into(self, groups: &mut Vec<Self>) -> bool {
-        let key = (&self.reason, &self.consumer, &self.stream);
-        match groups.iter_mut().find(|own| (&own.reason, &own.consumer, &own.stream) == key) {
+        let name = (&self.reason, &self.key, &self.consumer, &self.stream);
+        match groups.iter_mut().find(|own| (&own.reason, &own.key, &own.consumer, &own.stream) == name) {
             Some(known) => {
                 known.count += self.count;
                 known.first_seq = known.first_seq.min(self.first_seq);

@@ -63,7 +63,8 @@ impl LetterBatch {
         for (first_seq, Origin { stream, consumer }, refusal) in self.refused {
             match refusal {
                 Refusal::Keep(reason) => {
-                    Group { stream, consumer, reason, count: 1, first_seq }.merge_into(&mut self.page.kept);
+                    let group = Group { stream, consumer, reason, count: 1, first_seq, ..Group::default() };
+                    group.merge_into(&mut self.page.kept);
                 }
                 Refusal::Wait(reason) => {
                     let waiting = format!("{stream}/{consumer}: {reason}");

@@ -47,6 +47,7 @@ mod jobs;
 mod jobs_command;
 mod key_rules;
 mod large_upgrade;
+mod letter_keys;
 mod lifecycle;
 mod limits;
 mod lost_values;

@@ -18,6 +18,7 @@ const SINGLE_SERVER: &[(&str, &[&str])] = &[
             "crash::a_server_whose_log_is_gone",
             "damage::",
             "encryption::",
+            "letter_keys::requests_by_key_wait",
             "old_stores::",
             "recovery::a_start_that_takes_long",
             "recovery::a_stream_that_is_slow_to_open",

@@ -16,7 +16,9 @@ async fn long_letters_are_listed_replayed_and_discarded_during_a_rollout() {
         .api(0, "STREAM.CREATE.S", &json!({"name": "S", "num_replicas": 3, "retention": "workqueue"}))
         .await;
     cluster.api(0, "STREAM.CREATE.DEAD", &json!({"name": "DEAD", "num_replicas": 3})).await;
-    let worker = json!({"durable_name": "w", "ack_policy": "explicit", "dead_letter_subject": "DEAD"});
+    let worker = json!({
+        "durable_name": "w", "ack_policy": "explicit", "dead_letter_subject": "DEAD", "fairness_key": "subject",
+    });
     JetStream::connect(&cluster[0]).await.consumer("S", worker).await;
     // The servers to upgrade, the leaders of `S` and `DEAD`, and the server that is asked.
     for (upgraded, leaders, asked) in [
@@ -27,6 +29,7 @@ async fn long_letters_are_listed_replayed_and_discarded_during_a_rollout() {
         (1..1, [2, 2], 0),
         (1..3, [0, 1], 2),
     ] {
+        let is_upgraded = upgraded.end == 3;
         cluster.upgrade(upgraded, &Target::myelin()).await;
         for (name, leader) in ["S", "DEAD"].into_iter().zip(leaders) {
             cluster.await_replicas(0, name).await;
@@ -39,6 +42,10 @@ async fn long_letters_are_listed_replayed_and_discarded_during_a_rollout() {
         }
         expect(server, "list DEAD --contains b", 0, "S/w  S  terminated no database\n1 dead letter listed")
             .await;
+        // Either release refuses a key before the finalization, so the counts below stay.
+        if !is_upgraded {
+            expect(server, "replay DEAD --fairness-key S", 1, "key").await;
+        }
         expect(server, "discard DEAD --limit 1 --force", 0, "1 dead letter discarded").await;
         expect(server, "replay DEAD", 0, "4 dead letters replayed").await;
         for job in ["b", "c", "d", "e"] {

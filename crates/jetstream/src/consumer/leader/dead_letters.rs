@@ -35,6 +35,7 @@ use super::advisory;
 use super::working::WorkingCopy;
 use crate::Feature;
 use crate::consumer::context::Context;
+use crate::consumer::state::key::name_of;
 use crate::consumer::state::progress::Cause;
 use crate::consumer::state::replays::original;
 use crate::dead_letter::{ORIGINAL_PREFIX, PREFIX, job_headers};
@@ -292,6 +293,9 @@ fn dead_letter_headers(
     built.line(b"Nats-Dead-Letter-Stream", stream.as_bytes());
     built.line(b"Nats-Dead-Letter-Consumer", consumer.as_bytes());
     built.line(b"Nats-Dead-Letter-Subject", &message.subject);
+    if let Some(form) = &definition.settings.fairness {
+        built.line(b"Nats-Dead-Letter-Key", &name_of(form, &message.subject));
+    }
     built.number(b"Nats-Dead-Letter-Sequence", sequence);
     built.number(b"Nats-Dead-Letter-Deliveries", u64::from(deliveries));
     let time = api::Time::from_unix_nanos(i128::from(message.timestamp.0)).to_string();

@@ -10,7 +10,7 @@ use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::dead_letters::{Action, Filter, HEADER, Page};
 use jetstream::stream::check_deletable;
-use jetstream::{Request, Response};
+use jetstream::{Feature, Request, Response};
 
 use super::context::{Ctx, plain_info};
 use crate::base::host::Outgoing;
@@ -46,6 +46,13 @@ fn validate(ctx: &Ctx, name: &str) -> Result<LetterBatch, ApiError> {
         return Err(invalid("has a limit of 0; omit it for a full page".into()));
     } else if action.deletes() && filter.end_seq.is_none() {
         return Err(invalid(format!("to {action} needs an end_seq; take it from the response to a count")));
+    } else if filter.by_key && action != Action::Count {
+        return Err(invalid(format!(
+            "to {action} has by_key, which only a count takes; to select a key, set key"
+        )));
+    } else if filter.key.is_some() || filter.by_key {
+        // The filter travels to the leaders of the jobs' streams, and the last release cannot read these fields.
+        ctx.shared.cluster_version().require(Feature::LetterKeys, "a request for dead letters by key")?;
     }
     let stream = ctx.stream(name)?;
     if action.deletes() {

@@ -97,6 +97,7 @@ impl Scan {
             &summary.stream,
             &summary.consumer,
             &summary.original_subject,
+            &summary.key,
             &summary.reason,
         ];
         let mut bytes = ENTRY_BYTES + texts.map(String::len).iter().sum::<usize>();
@@ -105,8 +106,12 @@ impl Scan {
         match action {
             Action::List => page.letters.push(summary),
             Action::Count => {
-                let Summary { stream, consumer, reason, seq: first_seq, .. } = summary;
-                if !(Group { stream, consumer, reason, count: 1, first_seq }).merge_into(&mut page.groups) {
+                let Summary { stream, consumer, reason, key, seq: first_seq, .. } = summary;
+                let (reason, key) =
+                    if filter.by_key { (String::new(), key) } else { (reason, String::new()) };
+                if !(Group { stream, consumer, reason, key, count: 1, first_seq })
+                    .merge_into(&mut page.groups)
+                {
                     bytes = 0;
                 }
             }
