@@ -5,14 +5,13 @@
 /** @import { Limit } from '../model/limits.js' */
 /** @import { Problem } from '../model/problems.js' */
 /** @import { Values } from '../ui/dialog.js' */
-import { apiSubject, checked, read } from '../api/jetstream.js';
+import { updateConfig, updateSubject } from '../api/jetstream.js';
 import { MQTT_MESSAGES } from '../api/mqtt.js';
 import { natsCommand } from '../model/command.js';
-import { LIMITS, ownerOf, parseLimit, specField } from '../model/limits.js';
+import { LIMITS, checkUnowned, ownerOf, parseLimit, specField } from '../model/limits.js';
 import { Failure } from '../nats/failure.js';
-import { h } from '../ui/dom.js';
-import { field, input, mono } from '../ui/widgets.js';
-import { actionButton } from './button.js';
+import { field, input } from '../ui/widgets.js';
+import { actionButton, resourceEdit } from './button.js';
 
 /** @typedef {Partial<Record<Limit, number>> & {metadata?: Record<string, string>}} Config */
 
@@ -38,8 +37,7 @@ export function limitRemedy(context, { kind }, stream, consumer) {
 
 /** @type {(config: Config, limits: Limit[], value: Values) => Config} */
 function raised(config, limits, value) {
-  const owner = ownerOf(config);
-  if (owner) throw new Failure('invalid', `The Kubernetes resource ${owner.title} now sets these limits.`);
+  checkUnowned(config);
   if (limits.length === 0) throw new Failure('invalid', 'Enter a higher limit.');
   const changes = limits.map((limit) => {
     const [wanted, present, { format, example }] = [parseLimit(limit, value(limit)), config[limit] ?? 0, LIMITS[limit]];
@@ -52,7 +50,7 @@ function raised(config, limits, value) {
       );
     return [limit, wanted];
   });
-  return { ...config, ...Object.fromEntries(changes) };
+  return Object.fromEntries(changes);
 }
 
 /**
@@ -64,12 +62,14 @@ function raised(config, limits, value) {
 function offer(context, names, config, candidates) {
   const [limits, owner] = [candidates.filter((limit) => (config[limit] ?? 0) > 0), ownerOf(config)];
   if (limits.length === 0) return undefined;
-  if (owner) {
-    const fields = limits.map((limit, index) => [index > 0 && ' or ', mono(specField(owner.kind, limit))]);
-    return ['Raise ', fields, ' in the Kubernetes resource ', h('strong', {}, owner.title), '.'];
-  }
+  if (owner)
+    return resourceEdit(
+      'Raise',
+      limits.map((limit) => specField(owner.kind, limit)),
+      owner,
+    );
   const isStream = names.length === 1;
-  const subject = apiSubject(isStream ? 'STREAM.UPDATE' : 'CONSUMER.CREATE', ...names);
+  const subject = updateSubject(names);
   /** @type {(limit: Limit, value: number) => string | false} */
   const flag = (limit, value) =>
     value > (config[limit] ?? 0) && `--${LIMITS[limit].flag}=${limit === 'max_age' ? `${value / 1e9}s` : value}`;
@@ -94,16 +94,8 @@ function offer(context, names, config, candidates) {
           limits.map((limit) => flag(limit, parseLimit(limit, value(limit)))),
         ),
       async run(value) {
-        // An update replaces the whole configuration, which may have changed since the dialog opened.
-        const present = await read(context.session, apiSubject(isStream ? 'STREAM.INFO' : 'CONSUMER.INFO', ...names));
         const entered = limits.filter((limit) => value(limit).trim());
-        const next = raised(present.config, entered, value);
-        checked(
-          await context.session.write(
-            subject,
-            isStream ? next : { stream_name: names[0], config: next, action: 'update' },
-          ),
-        );
+        await updateConfig(context.session, names, (present) => raised(present, entered, value));
         return `Raised ${entered.join(' and ')} of ${names.at(-1)}.`;
       },
     },

@@ -12,9 +12,9 @@ const PAUSE_MS = 500;
 
 /**
  * @typedef {'replay' | 'republish' | 'discard'} Change
- * @typedef {'subject' | 'original_subject' | 'stream' | 'consumer' | 'reason' | 'exact_reason' | 'contains'} TextField
- * @typedef {Partial<Record<TextField | 'since' | 'until', string> & Record<'start_seq' | 'end_seq' | 'limit', number>>} Filter
- * @typedef {{stream: string, consumer: string, reason: string}} Origin
+ * @typedef {'subject' | 'original_subject' | 'stream' | 'consumer' | 'key' | 'reason' | 'exact_reason' | 'contains'} TextField
+ * @typedef {Partial<Record<TextField | 'since' | 'until', string> & Record<'start_seq' | 'end_seq' | 'limit', number> & {by_key: true}>} Filter
+ * @typedef {{stream: string, consumer: string, reason: string, key?: string}} Origin
  * @typedef {Origin & {count: number}} Group
  * @typedef {Origin & {seq: number, time: string, original_subject: string, size: number}} Letter
  *
@@ -42,6 +42,7 @@ export function deadLetter(message) {
     subject: part('Subject'),
     stream: part('Stream'),
     consumer: part('Consumer'),
+    key: part('Key'),
     seq: part('Sequence'),
     reason: remark ? `${reason}: ${remark}` : reason,
   };

@@ -3,6 +3,7 @@
 /** @import { Session } from '../nats/session.js' */
 /** @import { Account, ApiError, Consumer, Report, Stream, Unavailable } from './types.js' */
 import { Failure, describe, isFailure } from '../nats/failure.js';
+import { exactly } from '../nats/json.js';
 
 /** The entries of one list response. */
 export const LIST_PAGE = 256;
@@ -79,6 +80,10 @@ export const accountInfo = (session) => read(session, apiSubject('INFO'));
 /** @type {(session: Session, stream: string, options?: object) => Promise<Stream>} */
 export const streamInfo = (session, stream, options) => read(session, apiSubject('STREAM.INFO', stream), options);
 
+/** @type {(session: Session, stream: string) => Promise<Stream | undefined>} */
+export const streamInfoIfPermitted = async (session, stream) =>
+  session.mayPublish(apiSubject('STREAM.INFO', stream)) ? streamInfo(session, stream) : undefined;
+
 /**
  * Throws if the stream has started again since `earlier` was read, so that its sequences name other messages.
  * @type {(session: Session, earlier: Stream) => Promise<void>}
@@ -91,6 +96,24 @@ export async function checkSameStream(session, { config: { name }, created, stat
 
 /** @type {(session: Session, stream: string, name: string) => Promise<Consumer>} */
 export const consumerInfo = (session, stream, name) => read(session, apiSubject('CONSUMER.INFO', stream, name));
+
+/** @param {string[]} names Of a stream, or of a stream and its consumer. */
+export const updateSubject = (names) => apiSubject(names.length === 1 ? 'STREAM.UPDATE' : 'CONSUMER.CREATE', ...names);
+
+/**
+ * Changes some options and no others. An update replaces the whole configuration, so this reads the present one first.
+ * @param {Session} session
+ * @param {string[]} names
+ * @param {(present: any) => object} change
+ */
+export async function updateConfig(session, names, change) {
+  const isStream = names.length === 1;
+  const present = await read(session, apiSubject(isStream ? 'STREAM.INFO' : 'CONSUMER.INFO', ...names));
+  const config = { ...exactly(present).config, ...change(present.config) };
+  checked(
+    await session.write(updateSubject(names), isStream ? config : { stream_name: names[0], config, action: 'update' }),
+  );
+}
 
 /**
  * The stream that stores a subject, if any.

@@ -68,11 +68,15 @@
  * @property {string[]} [filter_subjects]
  * @property {number} [max_ack_pending]
  * @property {number} [max_deliver]
+ * @property {string} ack_policy
  * @property {number} [ack_wait]
+ * @property {number[]} [backoff]
+ * @property {string} [nak_policy]
  * @property {number} [deadline]
  * @property {string} [dead_letter_subject]
  * @property {string} [ordering_key]
  * @property {string} [fairness_key]
+ * @property {string} [key_rules]
  * @property {number} [max_ack_pending_per_subject]
  * @property {Record<string, string>} [metadata]
  */
@@ -80,6 +84,7 @@
 /**
  * @typedef {{count: number, oldest?: number | null}} JobState
  * @typedef {{id: string, name?: string, address?: string, running: number, pulls: number}} Worker
+ * @typedef {{key: string, waiting: number, running: number, retrying: number, unknown: number}} KeyJobs
  *
  * @typedef {object} Jobs
  * @property {JobState} waiting
@@ -87,10 +92,12 @@
  * @property {JobState} retrying
  * @property {number} given_up
  * @property {number} unknown
+ * @property {JobState} [available]
+ * @property {number} [due]
  * @property {number} recent_attempts
  * @property {number} recent_failures
  * @property {Worker[]} [workers]
- * @property {{key: string, waiting: number, running: number, retrying: number}[]} [keys]
+ * @property {KeyJobs[]} [keys]
  */
 
 /**

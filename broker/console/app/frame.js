@@ -117,13 +117,14 @@ const skeleton = () =>
  * @param {Page<unknown>} page
  * @param {boolean} isStale
  */
-function freshness({ view, loadedAt, isPolled, context }, isStale) {
+function freshness({ view, data, loadedAt, isPolled, context }, isStale) {
   if (!loadedAt || view.updates === 'none') return undefined;
+  const isComplete = view.isComplete?.(data) ?? true;
   return [
     h(
       'span.state',
-      { class: isStale ? 'warn' : isPolled ? 'good' : 'plain' },
-      `${isStale ? 'Stale since' : 'Updated'} ${clock(loadedAt)}`,
+      { class: isStale || !isComplete ? 'warn' : isPolled ? 'good' : 'plain' },
+      `${isStale ? 'Stale since' : 'Updated'} ${clock(loadedAt)}${isComplete ? '' : ', incomplete'}`,
     ),
     !isPolled && button('replay', 'Refresh', { onclick: context.refresh }),
   ];

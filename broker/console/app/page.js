@@ -31,6 +31,7 @@ const RETRY_MS = 2000;
  * @property {(context: Context, previous: T | undefined) => Promise<T>} load
  * @property {(data: T, context: Context) => Child} render
  * @property {(data: T, context: Context) => Child} [actions] Buttons beside the title.
+ * @property {(data: T) => boolean} [isComplete] False if a server or a permission has left a gap in the data.
  * @property {string[]} [inputs] The URL parameters that `load` reads.
  * @property {'poll' | 'manual' | 'none'} [updates] The default is `poll`.
  * @property {(data: T) => void} [close]

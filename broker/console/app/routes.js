@@ -8,6 +8,8 @@ import { connections } from '../views/connections.js';
 import { consumer } from '../views/consumer.js';
 import { consumers } from '../views/consumers.js';
 import { deadLetters } from '../views/dead-letters.js';
+import { fairnessKeys } from '../views/fairness-keys.js';
+import { jobList } from '../views/job-list.js';
 import { keys } from '../views/keys.js';
 import { live } from '../views/live.js';
 import { messages } from '../views/messages.js';
@@ -25,6 +27,8 @@ const ROUTES = [
   ['streams/*/messages', 'streams', messages],
   ['streams/*/dead-letters', 'streams', deadLetters],
   ['streams/*/consumers/*', 'consumers', consumer],
+  ['streams/*/consumers/*/keys', 'consumers', fairnessKeys],
+  ['streams/*/consumers/*/jobs', 'consumers', jobList],
   ['consumers', 'consumers', consumers],
   ['buckets', 'buckets', buckets],
   ['buckets/kv/*', 'buckets', keys],

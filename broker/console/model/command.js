@@ -24,5 +24,23 @@ export function natsCommand(command, operands, flags = []) {
   return ['nats', command, ...words.map(quote)].join(' ');
 }
 
+/**
+ * @param {string} command Such as `dead-letters replay`.
+ * @param {string[]} operands
+ * @param {string[]} flags
+ */
+export const myelinCommand = (command, operands, flags) =>
+  natsCommand(command, operands, flags).replace('nats', 'myelin');
+
+/** @type {(scope: import('../api/jobs.js').Scope, query: {seq?: number, state?: string, end_seq?: number}) => string} */
+export function jobsCommand({ stream, consumer, key }, query) {
+  const flags = Object.entries({ fairness_key: key, ...query }).filter(([, value]) => value);
+  return myelinCommand(
+    'jobs cancel',
+    [stream, consumer],
+    [...flags.map(([name, value]) => `--${name.replace('_', '-')}=${value}`), '--force'],
+  );
+}
+
 /** @param {[string, string][]} headers */
 export const headerFlags = (headers) => headers.map(([name, value]) => `--header=${name}:${value}`);

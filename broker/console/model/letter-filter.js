@@ -1,7 +1,7 @@
 // The filter for dead letters: as the user enters it, and as the flags of `myelin dead-letters`.
 
 /** @import { Change, Filter, TextField } from '../api/dead-letters.js' */
-import { quote } from './command.js';
+import { myelinCommand } from './command.js';
 import { parsePosition } from './position.js';
 
 /** Each field is also a parameter of the view's URL. @type {[field: TextField, label: string][]} */
@@ -13,6 +13,7 @@ export const TEXT_FIELDS = [
   ['subject', 'Dead-letter subject'],
   ['stream', 'Original stream'],
   ['consumer', 'Consumer'],
+  ['key', 'Fairness key'],
 ];
 
 /**
@@ -28,12 +29,14 @@ export function parseFilter(value, lastSeq, now) {
   return { ...filter, since: from?.time, until: to?.time, start_seq: from?.seq, end_seq: to?.seq };
 }
 
+/** @type {Record<string, string>} */
+const FLAGS = { stream: 'original-stream', key: 'fairness-key' };
+
 /** @type {(change: Change, stream: string, filter: Filter) => string} */
 export function lettersCommand(change, stream, filter) {
   const flags = Object.entries(filter)
     .filter(([, value]) => value !== undefined)
-    .map(([field, value]) => `--${field === 'stream' ? 'original-stream' : field.replace('_', '-')}=${value}`);
+    .map(([field, value]) => `--${FLAGS[field] ?? field.replace('_', '-')}=${value}`);
   if (change !== 'replay') flags.push(change === 'discard' ? '--force' : '--republish');
-  const words = stream.startsWith('-') ? [...flags, '--', stream] : [stream, ...flags];
-  return `myelin dead-letters ${change === 'discard' ? change : 'replay'} ${words.map(quote).join(' ')}`;
+  return myelinCommand(`dead-letters ${change === 'discard' ? change : 'replay'}`, [stream], flags);
 }

@@ -1,5 +1,6 @@
 // The limits that the console can raise, and the Kubernetes resource that sets them instead.
 
+import { Failure } from '../nats/failure.js';
 import { bytes, count, exactDuration } from './format.js';
 
 /** @typedef {{format: (value: number) => string, units: Record<string, number>, example: string}} Measure */
@@ -43,6 +44,12 @@ export function parseLimit(limit, text) {
 export function ownerOf({ metadata }) {
   const [, namespace, kind = '', name] = metadata?.['myelin.dev/owner']?.split('/') ?? [];
   return name ? { kind, title: `${kind} ${namespace}/${name}` } : undefined;
+}
+
+/** The operator would undo a change. @param {{metadata?: Record<string, string>}} config */
+export function checkUnowned(config) {
+  const owner = ownerOf(config);
+  if (owner) throw new Failure('invalid', `The Kubernetes resource ${owner.title} now sets this, so change it there.`);
 }
 
 /** The resources of buckets have another name for the age limit. @type {(kind: string, limit: Limit) => string} */

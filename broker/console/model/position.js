@@ -41,6 +41,10 @@ function parseRfc3339(text) {
   return iso(wanted + zone.toUpperCase())?.replace('.000', fraction);
 }
 
+/** Takes a number as the console prints it, such as `5,000`. @param {string} text */
+export const plainNumber = (text) =>
+  text.trim().replace(/^\d{1,3}(,\d{3})+(?![\d,])/, (digits) => digits.replaceAll(',', ''));
+
 /** Ten digits can be a Unix time in seconds, and thirteen in milliseconds. @param {number} seq */
 export function unixTimeHint(seq) {
   const time = { 10: seq * 1000, 13: seq }[String(seq).length];

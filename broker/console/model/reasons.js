@@ -1,4 +1,4 @@
-// Adds up the groups of dead letters from many responses, by their reason.
+// Adds up the groups of dead letters from many responses, by their reason or by their key.
 
 /** @import { Group } from '../api/dead-letters.js' */
 
@@ -25,11 +25,13 @@ export class Reasons {
     const candidates = new Set(this.largest);
     for (const group of groups) {
       this.total += group.count;
-      if (this.#all.size === REASONS_MAX && !this.#all.has(group.reason)) continue;
-      const sum = this.#all.get(group.reason) ?? { ...group, count: 0 };
+      // A count by key has no reasons.
+      const name = group.key ?? group.reason;
+      if (this.#all.size === REASONS_MAX && !this.#all.has(name)) continue;
+      const sum = this.#all.get(name) ?? { ...group, count: 0 };
       sum.count += group.count;
       sum.isShared ||= sum.stream !== group.stream || sum.consumer !== group.consumer;
-      this.#all.set(group.reason, sum);
+      this.#all.set(name, sum);
       candidates.add(sum);
     }
     this.largest = [...candidates].toSorted((a, b) => b.count - a.count).slice(0, LARGEST_MAX);

@@ -7,6 +7,7 @@
 import { toBytes, toText } from './bytes.js';
 import { Connection } from './connection.js';
 import { Failure, isFailure } from './failure.js';
+import { parseJson, toJson } from './json.js';
 import { permits } from './subjects.js';
 
 /** Longer than the 4 s for which a server gathers a list. */
@@ -173,13 +174,13 @@ const one = (timeout) => (responses) => (responses.length === 0 ? timeout : 0);
 
 /** @param {object | Uint8Array} [body] */
 function encode(body) {
-  return body instanceof Uint8Array ? body : toBytes(body ? JSON.stringify(body) : '');
+  return body instanceof Uint8Array ? body : toBytes(body ? toJson(body) : '');
 }
 
 /** @param {Message} response */
 function parse(response) {
   try {
-    return JSON.parse(toText(response.data));
+    return parseJson(toText(response.data));
   } catch {
     throw new Failure('api', 'The response is not JSON. A client of this account may have answered the request.');
   }

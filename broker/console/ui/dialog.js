@@ -25,6 +25,7 @@ const RECOUNT_DELAY_MS = 250;
  * @typedef {object} Question
  * @property {string} title
  * @property {string} verb The label of the button.
+ * @property {string} [dismissal] The label of the other button, where Cancel would be ambiguous.
  * @property {Child} body An explanation, and any fields.
  * @property {string} [name] For a change that destroys data: the name that the user must type.
  *
@@ -163,7 +164,7 @@ class Dialog {
   }
 
   #draw() {
-    const { title, verb, body, name } = this.#action;
+    const { title, verb, dismissal = 'Cancel', body, name } = this.#action;
     const value = this.#values();
     const command = 'plan' in this.#action ? this.#plan?.command : this.#action.command(value);
     const status = this.#progress || this.#plan?.summary;
@@ -181,7 +182,7 @@ class Dialog {
         h(
           'footer',
           {},
-          h('button.button', { type: 'button', onclick: () => this.element.close() }, 'Cancel'),
+          h('button.button', { type: 'button', onclick: () => this.element.close() }, dismissal),
           h(
             'button.button',
             { class: name === undefined ? 'primary' : 'destructive', disabled: !this.#isReady(value) },

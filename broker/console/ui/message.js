@@ -4,10 +4,11 @@
 /** @import { Headers } from '../nats/protocol.js' */
 import { bytes } from '../model/format.js';
 import { RENDERED_BYTES_MAX, formatsOf, hexDump, indentJson } from '../model/payload.js';
+import { PUBLISHER_HEADER, publisherOf } from '../model/publisher.js';
 import { toText } from '../nats/bytes.js';
 import { h } from './dom.js';
 import { param, setParams } from './location.js';
-import { codeBlock, muted, segments } from './widgets.js';
+import { codeBlock, facts, muted, segments } from './widgets.js';
 
 const HEADERS_MAX = 200;
 const HEADER_LENGTH_MAX = 2048;
@@ -28,6 +29,7 @@ function content(data, format) {
 export function messageBody({ headers, data }) {
   const formats = formatsOf(data);
   const format = formats.find((name) => name === param('format')) ?? formats[0];
+  const publisher = publisherOf({ headers });
   return h(
     'div.message',
     {},
@@ -41,6 +43,15 @@ export function messageBody({ headers, data }) {
       h('div', { class: format === 'Hex' && 'unwrapped' }, codeBlock('Payload', content(data, format))),
     data.length > RENDERED_BYTES_MAX &&
       muted(`Only the first ${bytes(RENDERED_BYTES_MAX)} are shown. Download it to see the rest.`),
+    publisher && [
+      h('h3', {}, 'Publisher ', muted(`according to ${PUBLISHER_HEADER}`)),
+      facts(publisher),
+      h(
+        'small',
+        {},
+        'Rely on this only if the account has the option stamp. Otherwise any client can write that header.',
+      ),
+    ],
     headers.length > 0 && [
       h('h3', {}, 'Headers ', headers.length > HEADERS_MAX && muted(`first ${HEADERS_MAX} of ${headers.length}`)),
       h(

@@ -154,6 +154,15 @@ export function searchBox(label) {
   );
 }
 
+/** A box whose text, `wanted`, names one thing to open. @type {(label: string, onsubmit: (event: SubmitEvent) => void) => Child} */
+export const lookup = (label, onsubmit) =>
+  h(
+    'form.lookup',
+    { onsubmit },
+    h('div.search', {}, icon('search'), input('wanted', { required: true, placeholder: label, 'aria-label': label })),
+    h('button.button', {}, 'Look up'),
+  );
+
 /** Whether any of some texts contains the search. @param {(string | undefined)[]} texts */
 export function isFound(...texts) {
   const wanted = param('q').trim().toLowerCase();

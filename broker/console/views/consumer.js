@@ -1,5 +1,6 @@
 // One consumer: how far it is, who works on it, and which message holds it up.
 
+/** @import { Key } from '../api/jobs.js' */
 /** @import { Stored } from '../api/messages.js' */
 /** @import { BlockedKey } from '../api/ordering.js' */
 /** @import { Consumer, Stream } from '../api/types.js' */
@@ -7,11 +8,13 @@
 import { giveUpButton, pauseButton, resetButton } from '../actions/consumer.js';
 import { limitRemedy } from '../actions/limits.js';
 import { consumerInfo, streamInfo, streamOf } from '../api/jetstream.js';
+import { orReason, readJobs } from '../api/jobs.js';
 import { reader } from '../api/messages.js';
 import { addClientIds } from '../api/mqtt.js';
 import { blockedKeys, filtersOf, oldestUnfinished } from '../api/ordering.js';
 import { ago, count, exactDuration, plural, rate, timestamp } from '../model/format.js';
 import { consumerSeries, recordConsumers } from '../model/history.js';
+import { retryTimes, rulesOf } from '../model/jobs.js';
 import { preview } from '../model/payload.js';
 import { problemsOf } from '../model/problems.js';
 import { describe } from '../nats/failure.js';
@@ -20,28 +23,24 @@ import { h } from '../ui/dom.js';
 import { href } from '../ui/location.js';
 import { table } from '../ui/table.js';
 import { card, facts, link, mono, muted, notice, notices, padded, stats } from '../ui/widgets.js';
-import { fairnessCard, jobFigures, workerCard } from './jobs.js';
-import { configCard, consumerTitle, owner } from './parts.js';
+import { fairnessCard, jobFigures, keysPath, ruleNotice, workerCard } from './jobs.js';
+import { configCard, consumerHeading, messageHref, owner } from './parts.js';
 
-/** @typedef {{info: Consumer, keys: BlockedKey[], oldest?: Stored, deadStream?: string, parent?: Stream, unread?: string}} Data */
+/** @typedef {{info: Consumer, keys: BlockedKey[], notable: Key[], oldest?: Stored, deadStream?: string, parent?: Stream, unread?: string}} Data */
 
 /** @type {View<Data>} */
 export const consumer = {
-  heading: ([stream = '', name = ''], data) => ({
-    title: data ? consumerTitle(data.info) : name,
-    parents: [
-      ['Streams', ['streams']],
-      [stream, ['streams', stream]],
-    ],
-  }),
+  heading: consumerHeading,
 
   async load({ session, history, names: [stream = '', name = ''] }, previous) {
     const info = await consumerInfo(session, stream, name);
     recordConsumers(history, [info]);
-    const [parent] = await Promise.all([
+    const [parent, ruled] = await Promise.all([
       streamInfo(session, stream).catch(() => undefined),
+      info.config.key_rules && orReason(readJobs(session, 'KEYS', { stream, consumer: name }, { notable: true })),
       addClientIds(session, [info]),
     ]);
+    const notable = (typeof ruled === 'object' && ruled.keys) || [];
     const get = reader(session, stream);
     const deadSubject = info.config.dead_letter_subject;
     try {
@@ -50,10 +49,10 @@ export const consumer = {
         oldestUnfinished(get, info),
         deadSubject && streamOf(session, deadSubject),
       ]);
-      return { info, keys, oldest, deadStream, parent };
+      return { info, keys, notable, oldest, deadStream, parent };
     } catch (error) {
       // A user who may not read messages still gets the consumer's state.
-      return { info, parent, keys: info.subjects_ack_pending?.busiest ?? [], unread: describe(error) };
+      return { info, parent, notable, keys: info.subjects_ack_pending?.busiest ?? [], unread: describe(error) };
     }
   },
 
@@ -63,15 +62,16 @@ export const consumer = {
   ],
 
   render(data, context) {
-    const { info, parent, keys, unread } = data;
+    const { info, parent, keys, notable, unread } = data;
     const jobs = info.health?.jobs;
-    const cards = jobs ? [fairnessCard(info, jobs), workerCard(info, jobs)] : [];
+    const cards = jobs ? [fairnessCard(info, jobs, notable), workerCard(info, jobs)] : [];
     return [
       notices(
         problemsOf(info).filter(({ kind }) => kind !== 'DeadLetters'),
         (problem) => limitRemedy(context, problem, parent, info),
       ),
       unread && notice('warn', `Cannot look up this consumer's messages. ${unread}`),
+      ruleNotice(info, notable),
       jobs ? jobFigures(info, jobs) : counters(info),
       keys.length > 0 && keyCard(data, context),
       cards.some(Boolean) && h('div.columns', {}, cards),
@@ -107,10 +107,6 @@ function counters(info) {
   ]);
 }
 
-/** @type {(consumer: Consumer, seq: number) => string} */
-const messageHref = ({ stream_name }, seq) =>
-  href(['streams', stream_name, 'messages'], { from: seq, order: 'oldest', seq });
-
 /**
  * @param {Data} data
  * @param {Context} context
@@ -125,7 +121,7 @@ function keyCard({ info, keys: rows, parent }, context) {
   const open = ({ blocker, first_seq }) =>
     h(
       'a.button',
-      { href: messageHref(info, blocker?.seq ?? first_seq) },
+      { href: messageHref(info.stream_name, blocker?.seq ?? first_seq) },
       blocker ? `Read message ${blocker.seq}` : 'Read the first that waits',
     );
   return card(
@@ -205,6 +201,7 @@ function charts(info, { history, redraw }) {
 function progress({ info, oldest }) {
   const { config, delivered, ack_floor: floor } = info;
   const terminated = info.health?.terminated;
+  const [times, rules] = [retryTimes(config), rulesOf(config.key_rules).length];
   return card(
     'Details',
     undefined,
@@ -214,11 +211,14 @@ function progress({ info, oldest }) {
         ['Description', config.description],
         ['Managed by', owner(config)],
         ['Subjects', filtersOf(info)[0] === '>' ? 'All of the stream' : mono(filtersOf(info).join(', '))],
+        ['Key rules', config.fairness_key && link(keysPath(info), rules > 0 ? plural(rules, 'rule') : 'None')],
+        ['Ack wait', times?.ackWait],
+        ['After a plain NAK', times?.afterNak],
         ['Deadline', config.deadline ? exactDuration(config.deadline) : 'None'],
         [
           'Oldest unfinished',
           oldest && [
-            h('a', { href: messageHref(info, oldest.seq) }, `Message ${oldest.seq}`),
+            h('a', { href: messageHref(info.stream_name, oldest.seq) }, `Message ${oldest.seq}`),
             muted(`, stored ${ago(oldest.time)}`),
           ],
         ],

@@ -1,6 +1,6 @@
-// The dead letters of a stream: grouped by reason, listed, and one in full.
+// The dead letters of a stream: grouped by reason or key, listed, and one in full.
 
-/** @import { Filter, Letter } from '../api/dead-letters.js' */
+/** @import { Filter, Group, Letter } from '../api/dead-letters.js' */
 /** @import { Stored } from '../api/messages.js' */
 /** @import { Stream } from '../api/types.js' */
 /** @import { Context, View } from '../app/page.js' */
@@ -13,9 +13,9 @@ import { TEXT_FIELDS, parseFilter } from '../model/letter-filter.js';
 import { Reasons, consumersOf } from '../model/reasons.js';
 import { describe } from '../nats/failure.js';
 import { h, submitting } from '../ui/dom.js';
-import { hrefWith, numberParam, param } from '../ui/location.js';
+import { hrefWith, numberParam, param, setParams } from '../ui/location.js';
 import { pageLink, table } from '../ui/table.js';
-import { button, card, empty, field, input, mono, muted, notice } from '../ui/widgets.js';
+import { button, card, empty, field, input, mono, muted, notice, segments } from '../ui/widgets.js';
 import { messagePanel } from './message.js';
 import { opener, split, streamHeading } from './parts.js';
 
@@ -25,23 +25,26 @@ const FIELDS = [
   ['from', 'From', 'Sequence, time or age'],
   ['to', 'Up to', 'Sequence, time or age'],
 ];
-const COUNT_INPUTS = FIELDS.map(([name]) => name);
-const LIST_INPUTS = [...COUNT_INPUTS, 'exact_reason', 'page'];
+const FILTERS = FIELDS.map(([name]) => name);
+const COUNT_INPUTS = [...FILTERS, 'by'];
+const LIST_INPUTS = [...FILTERS, 'exact_reason', 'page'];
 const FIRST_PAGE = { page: undefined, seq: undefined };
 
 /**
- * @typedef {{query: string, startedAt: number, scan: Scan, reasons: Reasons}} Groups
- * @typedef {{query: string, scan: Scan, letters: Letter[]}} List
+ * @typedef {{query: string, startedAt: number, scan: Scan, reasons: Reasons, byKey: boolean}} Groups
+ * @typedef {{query: string, startedAt: number, scan: Scan, letters: Letter[]}} List
  * @typedef {{info: Stream, selected?: Stored, filter?: Filter, groups?: Groups, list?: List, invalid?: string}} Data
  */
 
 /** @param {string[]} inputs */
 const queryOf = (inputs) => JSON.stringify(inputs.map(param));
 
+const isByKey = () => param('by') === 'key';
+
 /** @type {View<Data>} */
 export const deadLetters = {
   heading: ([name = '']) => streamHeading(name),
-  inputs: [...LIST_INPUTS, 'seq'],
+  inputs: [...LIST_INPUTS, 'by', 'seq'],
   updates: 'manual',
 
   async load(context, previous) {
@@ -100,15 +103,16 @@ function startScans({ session, redraw }, { config: { name }, state }, { groups, 
     return { invalid: describe(error) };
   }
   if (groups?.query !== queryOf(COUNT_INPUTS)) {
-    const [reasons, all] = [new Reasons(), { ...filter, exact_reason: undefined }];
-    groups = { query: queryOf(COUNT_INPUTS), startedAt, scan: new Scan(), reasons };
+    const [reasons, byKey] = [new Reasons(), isByKey()];
+    const all = { ...filter, exact_reason: undefined, by_key: byKey || undefined };
+    groups = { query: queryOf(COUNT_INPUTS), startedAt, scan: new Scan(), reasons, byKey };
     void groups.scan.run(
       (signal) => letterPages(session, name, 'count', all, signal),
       (page) => reasons.add(page.groups),
       redraw,
     );
   }
-  if (list?.query !== queryOf(LIST_INPUTS)) {
+  if (list?.query !== queryOf(LIST_INPUTS) || list.startedAt !== startedAt) {
     const part = {
       ...filter,
       start_seq: Math.max(numberParam('page'), filter.start_seq ?? 0),
@@ -116,7 +120,7 @@ function startScans({ session, redraw }, { config: { name }, state }, { groups, 
     };
     /** @type {Letter[]} */
     const letters = [];
-    list = { query: queryOf(LIST_INPUTS), scan: new Scan(), letters };
+    list = { query: queryOf(LIST_INPUTS), startedAt, scan: new Scan(), letters };
     void list.scan.run(
       (signal) => letterPages(session, name, 'list', part, signal),
       (page) => letters.push(...(page.letters ?? [])),
@@ -154,22 +158,27 @@ const progress = (scan) =>
   ];
 
 /** @param {Groups} groups */
-function groupCard({ scan, reasons }) {
-  if (reasons.total === 0 && !scan.isRunning) return undefined;
+function groupCard({ scan, reasons, byKey }) {
+  // A server that cannot count by key must leave the way back.
+  if (reasons.total === 0 && !scan.isRunning && !(byKey && scan.error)) return undefined;
+  const [noun, title] = byKey ? ['key', 'Key'] : ['reason', 'Reason'];
+  /** @param {Group} group */
+  const cell = ({ reason, key }) => {
+    if (key) return opener({ key, ...FIRST_PAGE }, mono(key));
+    return reason ? opener({ exact_reason: reason, ...FIRST_PAGE }, reason) : muted(byKey ? 'None' : 'None given');
+  };
+  /** @param {string} choice */
+  const regroup = (choice) =>
+    setParams({ by: choice === 'Key' ? 'key' : undefined, exact_reason: undefined, ...FIRST_PAGE });
   return card(
-    `${scan.next ? 'At least ' : ''}${plural(reasons.total, 'dead letter')} by reason`,
-    progress(scan),
+    `${scan.next ? 'At least ' : ''}${plural(reasons.total, 'dead letter')} by ${noun}`,
+    [progress(scan), segments('Group by', ['Reason', 'Key'], title, regroup)],
     table({
-      label: 'reasons',
+      label: `${noun}s`,
       rows: reasons.largest,
       isSelected: ({ reason }) => reason !== '' && reason === param('exact_reason'),
       columns: [
-        {
-          title: 'Reason',
-          class: 'fill',
-          cell: ({ reason }) =>
-            reason ? opener({ exact_reason: reason, ...FIRST_PAGE }, reason) : muted('None given'),
-        },
+        { title, class: 'fill', cell },
         { title: 'Consumer', class: 'minor', cell: (group) => muted(consumersOf(group)) },
         { title: 'Count', class: 'number', cell: (group) => count(group.count) },
       ],
@@ -178,7 +187,7 @@ function groupCard({ scan, reasons }) {
       h(
         'footer.pager',
         {},
-        `${count(reasons.others)} more with other reasons. Filter by a part of the reason to find them.`,
+        `${count(reasons.others)} more with other ${noun}s. Filter by ${byKey ? 'a key' : 'a part of the reason'} to find them.`,
       ),
   );
 }

@@ -1,13 +1,15 @@
 // The parts of a consumer's page that show its jobs: their states, their workers and their fairness keys.
 
+/** @import { Hold, JobPage, Key } from '../api/jobs.js' */
 /** @import { Consumer, JobState, Jobs, Worker } from '../api/types.js' */
 /** @import { Child } from '../ui/dom.js' */
-import { count, duration, plural } from '../model/format.js';
+import { count, duration, plural, some } from '../model/format.js';
 import { sum } from '../model/history.js';
+import { HOLDS, failureRate, heldBack, isHeldByRule } from '../model/jobs.js';
 import { h } from '../ui/dom.js';
 import { hrefWith, param } from '../ui/location.js';
-import { table } from '../ui/table.js';
-import { card, mono, muted, padded, stats } from '../ui/widgets.js';
+import { pageLink, table } from '../ui/table.js';
+import { badge, card, link, mono, muted, notice, padded, stats } from '../ui/widgets.js';
 import { figure } from './parts.js';
 
 const WORKERS_SHOWN_AT_FIRST = 6;
@@ -19,18 +21,53 @@ const oldestOf = ({ count: jobs, oldest }) =>
 /** @param {(string | false | undefined)[]} notes */
 const lines = (...notes) => notes.map((note) => note && h('div', {}, note));
 
-/** Only none is 0%, and only all is 100%. @type {(part: number, all: number) => string} */
-function percent(part, all) {
-  const rounded = Math.round((part / all) * 100);
-  return `${part > 0 && part < all ? Math.min(Math.max(rounded, 1), 99) : rounded}%`;
+/** @param {Consumer} consumer */
+export const jobsPath = ({ stream_name, name }) => ['streams', stream_name, 'consumers', name, 'jobs'];
+
+/** @param {Consumer} consumer */
+export const keysPath = (consumer) => jobsPath(consumer).with(-1, 'keys');
+
+/** @type {(consumer: Consumer, key: string) => Child} */
+export const keyLink = (consumer, key) => link(jobsPath(consumer), mono(key), { key });
+
+/** @param {{held_by?: Hold}} entry */
+export const holdBadge = ({ held_by }) => held_by && badge(held_by === 'retries' ? 'warn' : 'info', HOLDS[held_by]);
+
+/** @param {JobPage} page */
+export const unreadNotice = ({ complete }) =>
+  !complete &&
+  notice('warn', 'The leader has yet to read the keys of some jobs, so the counts and lists leave those out.');
+
+/** @type {(page: JobPage, text: string) => Child} */
+export const pageFooter = ({ next }, text) =>
+  h(
+    'footer.pager',
+    {},
+    h('span', {}, text),
+    param('page') && pageLink({ page: undefined }, 'First'),
+    next && pageLink({ page: next }, 'Next'),
+  );
+
+/** @type {(info: Consumer, notable: Key[]) => Child} */
+export function ruleNotice(info, notable) {
+  const held = notable.filter(isHeldByRule).map(({ key }) => key);
+  return (
+    held.length > 0 &&
+    notice(
+      'info',
+      `Key rules hold back jobs of ${some(held.toSorted())}. More workers would not start those. `,
+      link(keysPath(info), 'Show the rules'),
+    )
+  );
 }
 
 /**
  * @param {Consumer} info
  * @param {Jobs} jobs
  */
-export function jobFigures({ config, subjects_ack_pending: keys }, jobs) {
-  const { waiting, running, retrying, unknown, recent_attempts: attempts, recent_failures: failures } = jobs;
+export function jobFigures(info, jobs) {
+  const [{ config }, held] = [info, heldBack(info)];
+  const { waiting, running, retrying, unknown } = jobs;
   const { max_ack_pending: limit = 0, max_deliver: deliveries = 0 } = config;
   const limitNote = `Limit ${count(limit)}${config.fairness_key ? '' : ', shared with retries'}`;
   /** @type {[label: string, value: Child, note: Child][]} */
@@ -38,7 +75,10 @@ export function jobFigures({ config, subjects_ack_pending: keys }, jobs) {
     [
       'Waiting',
       count(waiting.count),
-      lines(oldestOf(waiting), Boolean(keys?.held_back) && `${count(keys?.held_back ?? 0)} held back by their key`),
+      lines(
+        oldestOf(waiting),
+        held > 0 && `${count(held)} held back by their key${config.key_rules ? ' or its rule' : ''}`,
+      ),
     ],
     ['Running', count(running.count), lines(oldestOf(running), limit > 0 && limitNote)],
     [
@@ -49,12 +89,7 @@ export function jobFigures({ config, subjects_ack_pending: keys }, jobs) {
   ];
   if (unknown > 0) figures.push(['Unknown', count(unknown), 'Their worker has left, or the leader has changed']);
   if (jobs.given_up > 0) figures.push(['Given up', count(jobs.given_up), 'Their dead letter is not stored yet']);
-  figures.push(
-    attempts > 0
-      ? ['Failure rate', percent(failures, attempts), `${count(failures)} of the last ${plural(attempts, 'attempt')}`]
-      : ['Failure rate', '–', 'No recent attempt has ended'],
-  );
-  return stats(figures);
+  return stats([...figures, ['Failure rate', ...failureRate(jobs)]]);
 }
 
 /**
@@ -106,14 +141,17 @@ export function workerCard({ config, num_waiting: pulls }, { workers = [], runni
 /**
  * @param {Consumer} info
  * @param {Jobs} jobs
+ * @param {Key[]} notable
  */
-export function fairnessCard({ config }, { keys = [] }) {
+export function fairnessCard(info, { keys = [] }, notable) {
+  const { config } = info;
   const limit = config.max_ack_pending ?? 0;
+  const held = new Set(notable.filter(isHeldByRule).map(({ key }) => key));
   return (
     config.fairness_key &&
     card(
       'Largest fairness keys',
-      muted(`By ${config.fairness_key}`),
+      [muted(`By ${config.fairness_key}`), link(keysPath(info), 'All keys')],
       table({
         label: 'fairness keys',
         rows: keys,
@@ -123,7 +161,8 @@ export function fairnessCard({ config }, { keys = [] }) {
             title: 'Key',
             class: 'fill',
             cell: ({ key, retrying }) => [
-              h('span.mono', { title: key }, key),
+              keyLink(info, key),
+              held.has(key) && h('small', {}, 'Held back by its rule'),
               limit > 0 && retrying >= limit && h('small', {}, 'Starts no new job: too many retries'),
             ],
           },

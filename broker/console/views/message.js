@@ -41,6 +41,7 @@ function detail(context, info, message) {
       ['Subject', mono(message.subject)],
       ['Stored', timestamp(message.time)],
       ['Dead letter', dead?.reason],
+      ['Fairness key', dead?.key && mono(dead.key)],
       [
         'Consumer',
         dead?.consumer &&

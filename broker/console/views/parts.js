@@ -7,13 +7,14 @@
 /** @import { Column } from '../ui/table.js' */
 import { count, rate } from '../model/format.js';
 import { consumerSeries } from '../model/history.js';
+import { heldBack } from '../model/jobs.js';
 import { ownerOf } from '../model/limits.js';
 import { problemsOf, severity } from '../model/problems.js';
 import { toYaml } from '../model/yaml.js';
 import { sparkline } from '../ui/chart.js';
 import { h } from '../ui/dom.js';
 import { icon } from '../ui/icons.js';
-import { hrefWith } from '../ui/location.js';
+import { href, hrefWith } from '../ui/location.js';
 import { table } from '../ui/table.js';
 import { copy } from '../ui/toast.js';
 import { button, card, codeBlock, link, muted, padded, status } from '../ui/widgets.js';
@@ -37,6 +38,26 @@ export function owner(config) {
 
 /** An MQTT session goes by its client id. @param {Consumer} consumer */
 export const consumerTitle = ({ name, mqtt_client }) => (mqtt_client ? `MQTT client ${mqtt_client}` : name);
+
+/** @type {(names: string[], data?: {info: Consumer}) => import('../app/page.js').Heading} */
+export function consumerHeading([stream = '', name = ''], data) {
+  const path = ['streams', stream, 'consumers', name];
+  return {
+    title: data ? consumerTitle(data.info) : name,
+    parents: [
+      ['Streams', ['streams']],
+      [stream, ['streams', stream]],
+    ],
+    tabs: [
+      ['Summary', path],
+      ['Keys and rules', [...path, 'keys']],
+      ['Jobs', [...path, 'jobs']],
+    ],
+  };
+}
+
+/** @type {(stream: string, seq: number) => string} */
+export const messageHref = (stream, seq) => href(['streams', stream, 'messages'], { from: seq, order: 'oldest', seq });
 
 /** @param {object} config */
 export function configCard(config) {
@@ -111,7 +132,7 @@ export function consumerTable(consumers, history, empty) {
       { title: 'Trend', class: 'minor', cell: (one) => sparkline(history.values(consumerSeries(one, 'backlog'))) },
       number('Backlog', (one) => one.num_pending, 'number'),
       number('Unacked', (one) => one.num_ack_pending),
-      number('Held back', (one) => one.subjects_ack_pending?.held_back ?? 0),
+      number('Held back', heldBack),
       number('Redelivered', (one) => one.num_redelivered),
       number('Pulls', (one) => one.num_waiting),
       {

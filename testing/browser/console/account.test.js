@@ -58,6 +58,8 @@ scenario(
       ['streams/DEAD/dead-letters', 'holds no dead letters'],
       ['consumers', 'No readers'],
       ['streams/EMAILS/consumers/mailer', 'Oldest unfinished'],
+      ['streams/EMAILS/consumers/mailer/keys', 'has no fairness key'],
+      ['streams/EMAILS/consumers/mailer/jobs?job=12', 'Read message'],
       ['buckets', 'Object store'],
       ['buckets/kv/settings?key=checkout.limits&revision=1', 'Superseded'],
       ['buckets/objects/invoices', '2026/invoice-1002.pdf'],

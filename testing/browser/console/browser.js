@@ -4,9 +4,10 @@
 import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 import axe from 'axe-core';
 import { chromium } from 'playwright-core';
-import { PATIENCE_MS } from './servers.js';
+import { PATIENCE_MS, until } from './servers.js';
 
 const SOURCE = join(import.meta.dirname, '../../../broker/console');
 
@@ -133,6 +134,20 @@ export async function act(page, action, fields = {}) {
   await dialog.locator('footer button').last().click();
   return dialog;
 }
+
+/** @type {(page: Page, label: string) => import('playwright-core').Locator} */
+export const figure = (page, label) =>
+  page.locator('.stats > div').filter({ has: page.getByText(label, { exact: true }) });
+
+/** Waits for the cells of a card's table. @type {(page: Page, title: string, rows: string[][]) => Promise<unknown>} */
+export const listed = (page, title, rows) =>
+  until(`${title} lists ${JSON.stringify(rows)}`, async () => {
+    const lines = await page.getByRole('region', { name: title, exact: true }).locator('tbody tr').allInnerTexts();
+    return isDeepStrictEqual(
+      lines.map((line) => line.split('\t')),
+      rows,
+    );
+  });
 
 /**
  * Changes the JSON documents that the page receives.

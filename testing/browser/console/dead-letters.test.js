@@ -87,6 +87,28 @@ scenario('letters are grouped by reason, and a group or any filter narrows the l
   await go(page, 'streams/FIND_DEAD/dead-letters?original_subject=a..b', 'has the invalid subject filter "a..b"');
 });
 
+scenario('letters are grouped, filtered and replayed by their fairness key', async (page) => {
+  await failJobs(client, 'KEYED', JOBS, {}, { fairness_key: 'tokens:2' });
+  await store(client, 'KEYED_DEAD', '', { 'Nats-Dead-Letter-Subject': 'old' });
+  await go(page, 'streams/KEYED_DEAD/dead-letters?seq=2', '6 dead letters by reason');
+  await see(page.locator('.detail'), /^us$/);
+  await button(page, 'Key').click();
+  await see(page, /^6 dead letters by key/);
+  const groups = await rows(page, 'keys').allInnerTexts();
+  assert.deepEqual(
+    groups.map((row) => row.replace(/\s.*\s/s, ' ')),
+    ['eu 3', 'us 2', 'None 1'],
+  );
+  await page.getByRole('link', { name: 'us', exact: true }).click();
+  await listed(page, '2,4');
+  assert.equal(await page.getByLabel('Fairness key').inputValue(), 'us');
+  await button(page, 'Replay all').click();
+  await see(page, 'myelin dead-letters replay KEYED_DEAD --fairness-key=us');
+  await button(page.getByRole('dialog'), 'Replay').click();
+  await see(page, 'Replayed 2 dead letters.');
+  assert.deepEqual([await pending('KEYED.w'), await stored('KEYED_DEAD')], [2, 4]);
+});
+
 scenario('the command in the dialog selects the same letters', async (page) => {
   await failJobs(client, 'SAME', JOBS);
   const query = new URLSearchParams({

@@ -22,12 +22,13 @@ export async function take(client, consumer) {
  * @param {string} name
  * @param {[token: string, payload: string, reason: string][]} jobs
  * @param {object} [options] Of the stream.
+ * @param {object} [consumer] Options of the consumer.
  */
-export async function failJobs(client, name, jobs, options) {
+export async function failJobs(client, name, jobs, options, consumer) {
   const dead = `${name}_DEAD`;
   await api(client, `STREAM.CREATE.${name}`, { name, subjects: [`${name}.>`], ...options });
   await api(client, `STREAM.CREATE.${dead}`, { name: dead });
-  await addConsumer(client, name, 'w', { dead_letter_subject: dead });
+  await addConsumer(client, name, 'w', { dead_letter_subject: dead, ...consumer });
   for (const [token, payload, reason] of jobs) {
     await store(client, `${name}.${token}`, payload);
     (await take(client, `${name}.w`)).respond(`+TERM ${reason}`);

@@ -3,10 +3,20 @@
 /** @import { Page } from 'playwright-core' */
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
-import { isDeepStrictEqual } from 'node:util';
-import { accessibilityFaults, button, go, launch, logIn, rewriteResponses, see, visit } from './browser.js';
+import {
+  accessibilityFaults,
+  button,
+  figure,
+  go,
+  launch,
+  listed,
+  logIn,
+  rewriteResponses,
+  see,
+  visit,
+} from './browser.js';
 import { addConsumer, take } from './jobs.js';
-import { api, startSingle, until } from './servers.js';
+import { api, startSingle } from './servers.js';
 import { store } from './shop.js';
 
 const MARKUP = '<b>bold</b>';
@@ -31,19 +41,6 @@ async function create(name, keys, consumer) {
   for (const key of keys) await store(client, `${name}.${key}`, 'job');
   await addConsumer(client, name, 'w', consumer);
 }
-
-/** @type {(page: Page, label: string) => import('playwright-core').Locator} */
-const figure = (page, label) => page.locator('.stats > div').filter({ has: page.getByText(label, { exact: true }) });
-
-/** Waits for the cells of a card's table. @type {(page: Page, title: string, rows: string[][]) => Promise<unknown>} */
-const listed = (page, title, rows) =>
-  until(`${title} lists ${JSON.stringify(rows)}`, async () => {
-    const lines = await page.getByRole('region', { name: title }).locator('tbody tr').allInnerTexts();
-    return isDeepStrictEqual(
-      lines.map((line) => line.split('\t')),
-      rows,
-    );
-  });
 
 scenario('jobs are counted by state, worker and key, and names stay text', async (page) => {
   await create('FAIR', [MARKUP, 'b', MARKUP, MARKUP, MARKUP, 'b'], { fairness_key: 'tokens:2' });

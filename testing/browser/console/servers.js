@@ -16,7 +16,7 @@ export const BROKER = process.env.MYELIN_BROKER ?? join(import.meta.dirname, '..
 /** The publish permissions of the read-only user in the guide, so that the guide is tested. */
 function readOnlySubjects() {
   const guide = readFileSync(join(import.meta.dirname, '../../../docs/guides/console.md'), 'utf8');
-  return [...guide.matchAll(/^ +- "(\$[A-Z.*]+)"/gm)].map(([, subject]) => subject);
+  return [...guide.matchAll(/^ +- "(\$[A-Z.*>]+)"/gm)].map(([, subject]) => subject);
 }
 
 export const ACCOUNTS = `
