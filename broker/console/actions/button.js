@@ -31,7 +31,7 @@ export function actionButton(
   { icon, label, subject, obstacle, isPrimary, isDestructive },
   action,
 ) {
-  const title = subject && !session.mayPublish(subject) ? `This user may not publish to ${subject}` : obstacle;
+  const reason = subject && !session.mayPublish(subject) ? `This user may not publish to ${subject}` : obstacle;
   const isDanger = isDestructive ?? (typeof action === 'object' && action.name !== undefined);
   const onclick = () => {
     if (typeof action === 'object') return openDialog(action, refresh);
@@ -42,12 +42,11 @@ export function actionButton(
       toast(describe(error), 'warn');
     }
   };
-  return button(icon, label, {
-    class: isPrimary ? 'primary' : isDanger && 'danger',
-    title,
-    disabled: Boolean(title),
-    onclick,
-  });
+  const look = isPrimary ? 'primary' : isDanger && 'danger';
+  return [
+    button(icon, label, { class: look, disabled: Boolean(reason), onclick }),
+    reason && h('small.obstacle', {}, h('strong', {}, `${label}: `), reason),
+  ];
 }
 
 /**

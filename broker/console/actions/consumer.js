@@ -3,7 +3,8 @@
 /** @import { Consumer, Stream } from '../api/types.js' */
 /** @import { Context } from '../app/page.js' */
 /** @import { Progress } from '../ui/dialog.js' */
-import { apiSubject, checkSameStream, checked, consumerInfo, streamInfo } from '../api/jetstream.js';
+import { apiSubject, checkSameStream, checked, consumerInfo, streamInfoIfPermitted } from '../api/jetstream.js';
+import { allJobs, findJob, orReason } from '../api/jobs.js';
 import { readAll, reader } from '../api/messages.js';
 import { filtersOf } from '../api/ordering.js';
 import { natsCommand } from '../model/command.js';
@@ -91,6 +92,30 @@ function checkStart({ config, state }, seq) {
   throw new Failure('invalid', `${config.name} ends before sequence ${count(seq)}.${hint} To skip all, enter ${end}.`);
 }
 
+/** The server refuses a start before the one that the consumer was created with. @type {(context: Context, consumer: Consumer, seq: number) => Promise<void>} */
+async function checkPolicy({ session }, { stream_name: stream, config }, seq) {
+  const { deliver_policy: policy, opt_start_seq: first = 0, opt_start_time: start_time } = config;
+  const refusal = (/** @type {string} */ rule) => new Failure('invalid', `With the deliver policy ${policy}, ${rule}`);
+  if (policy !== 'all' && !policy.startsWith('by_start'))
+    throw refusal('a consumer can only start again after its ack floor. Leave the field empty, or create it again.');
+  if (seq < first) throw refusal(`this consumer cannot start before sequence ${count(first)}.`);
+  if (!start_time || !session.mayPublish(apiSubject('STREAM.MSG.GET', stream))) return;
+  const message = await reader(session, stream)({ seq, next_by_subj: '>' });
+  if (message && Date.parse(message.time) < Date.parse(start_time))
+    throw refusal(`this consumer cannot start before ${timestamp(start_time)}.`);
+}
+
+/**
+ * The unfinished jobs before a sequence. Replayed jobs outlast a reset.
+ * @type {(context: Context, consumer: Consumer, seq: number, progress: Progress) => Promise<number>}
+ */
+async function countJobs({ session }, { stream_name: stream, name }, seq, { signal, report }) {
+  let skipped = 0;
+  for await (const jobs of allJobs(session, { stream, consumer: name }, { end_seq: seq - 1 }, signal))
+    report(`Counting: ${count((skipped += jobs.filter(({ replayed }) => !replayed).length))} so far.`);
+  return skipped;
+}
+
 /**
  * Says how many messages a consumer skips if it starts at a sequence.
  * @param {Context} context
@@ -99,12 +124,17 @@ function checkStart({ config, state }, seq) {
  * @param {number} seq
  * @param {Progress} progress
  */
-async function describeSkipped({ session }, consumer, stream, seq, { signal, report }) {
+async function describeSkipped(context, consumer, stream, seq, progress) {
+  const [{ session }, { signal, report }] = [context, progress];
   const { stream_name, num_pending, num_ack_pending, dead_letters } = consumer;
   const unfinished = Math.max(0, num_pending + num_ack_pending - (dead_letters?.replaying ?? 0));
   const [first, end] = [consumer.ack_floor.stream_seq + 1, (stream?.state.last_seq ?? Infinity) + 1];
   if (seq <= first) return 'Skips no message.';
   if (seq === end) return `Skips ${plural(unfinished, 'message')}.`;
+  // Only explicit acks finish messages above the ack floor.
+  const isExplicit = consumer.config.ack_policy === 'explicit';
+  const jobs = isExplicit && (await orReason(countJobs(context, consumer, seq, progress)));
+  if (typeof jobs === 'number') return `Skips ${plural(jobs, 'message')}.`;
   if (!stream || !session.mayPublish(apiSubject('STREAM.MSG.GET', stream_name)))
     return `Skips up to ${plural(unfinished, 'message')}. This user may not read the stream to count them.`;
   let skipped = 0;
@@ -112,7 +142,7 @@ async function describeSkipped({ session }, consumer, stream, seq, { signal, rep
     for await (const _ of readAll(reader(session, stream_name), { filter, first, last: seq - 1 }, signal))
       report(`Counting: ${count(++skipped)} so far.`);
   }
-  return `Skips ${plural(skipped, 'message')}.`;
+  return `Skips ${isExplicit ? 'up to ' : ''}${plural(Math.min(skipped, unfinished), 'message')}.`;
 }
 
 /**
@@ -153,12 +183,11 @@ export function resetButton(context, consumer, retention) {
         ),
       ],
       async plan(value, progress) {
-        const seq = value('start') ? await sequenceOf(context, stream, value('start')) : undefined;
-        const info = session.mayPublish(apiSubject('STREAM.INFO', stream))
-          ? await streamInfo(session, stream)
-          : undefined;
+        const seq = value('start').trim() ? await sequenceOf(context, stream, value('start')) : undefined;
+        const info = await streamInfoIfPermitted(session, stream);
         const now = await consumerInfo(session, stream, name);
         if (info) checkStart(info, seq ?? now.ack_floor.stream_seq + 1);
+        if (seq) await checkPolicy(context, now, seq);
         const replaying = now.dead_letters?.replaying;
         const sentences = [
           seq ? `Starts at sequence ${count(seq)}.` : 'Skips no message.',
@@ -214,7 +243,10 @@ export function giveUpButton(context, { stream_name: stream, name, config, deliv
       ],
       command: () => natsCommand('request', [subject, ack]),
       run: async () => {
-        // The server also confirms the termination of a finished message.
+        // The server also confirms the termination of a finished message. The counts stand in for a lookup that is
+        // not available, but they rise for other messages too.
+        const job = await findJob(context.session, { stream, consumer: name }, { seq }).catch(() => undefined);
+        if (typeof job === 'string') return `Message ${seq} had already finished.`;
         const before = await givenUp();
         await context.session.write(subject, toBytes(ack));
         return (await givenUp()) > before ? `Gave up on message ${seq}.` : `Message ${seq} had already finished.`;

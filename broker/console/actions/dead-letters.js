@@ -113,26 +113,34 @@ function scope({ since, until, start_seq: first, end_seq: last, ...texts }) {
   return rows.some(([, value]) => value) && facts(rows);
 }
 
-/** @type {(context: Context, label: string, job: Job) => Child} */
-export function lettersButton(context, label, job) {
-  const { name, deny_delete } = job.stream.config;
-  const { verb, effect } = WORDING[job.change];
-  const isDiscard = job.change === 'discard';
+/**
+ * @param {Context} context
+ * @param {string} label
+ * @param {Omit<Job, 'filter'> & {filter: Filter | (() => Filter)}} job A function returns the filter on the screen.
+ * @returns {Child}
+ */
+export function lettersButton(context, label, { change, stream, filter }) {
+  const { name, deny_delete } = stream.config;
+  const { verb, effect } = WORDING[change];
+  const isDestructive = change === 'discard';
+  /** @type {(filter: Filter) => import('../ui/dialog.js').Action} */
+  const action = (chosen) => ({
+    title: `${verb} dead letters of ${name}`,
+    verb,
+    name: isDestructive ? name : undefined,
+    body: [effect, scope(chosen)],
+    plan: (_, progress) => plan(context, { change, stream, filter: chosen }, progress),
+  });
   return actionButton(
     context,
     {
-      icon: isDiscard ? 'remove' : 'replay',
+      icon: isDestructive ? 'remove' : 'replay',
       label,
       subject: apiSubject('STREAM.MSG.DELETE', name),
       obstacle: deny_delete && 'The stream has deny_delete.',
-      isPrimary: job.change === 'replay',
+      isPrimary: change === 'replay',
+      isDestructive,
     },
-    {
-      title: `${verb} dead letters of ${name}`,
-      verb,
-      name: isDiscard ? name : undefined,
-      body: [effect, scope(job.filter)],
-      plan: (_, progress) => plan(context, job, progress),
-    },
+    typeof filter === 'function' ? () => action(filter()) : action(filter),
   );
 }

@@ -21,23 +21,24 @@ const WRONG_LAST_SEQUENCE = [10_071, 10_164];
 /**
  * Resolves with the new revision.
  * @param {Context} context
- * @param {string} subject
- * @param {number} revision
+ * @param {Bucket} bucket
+ * @param {Pick<Stored, 'subject'> & Partial<Stored>} seen The key's latest revision, or only its subject if it has none.
  * @param {string} value
  * @param {Headers} [headers]
  * @returns {Promise<number>}
  */
-async function write({ session }, subject, revision, value, headers = []) {
+async function write({ session }, bucket, { subject, seq = 0, time }, value, headers = []) {
+  const changed = new Failure(
+    'api',
+    'The key has changed since you opened it, so nothing was written. Cancel, and check its new value.',
+  );
+  // A bucket that was created again reuses revisions, but not times.
+  if (seq && (await reader(session, streamName(bucket))({ seq }))?.time !== time) throw changed;
   const ack = await session.write(subject, toBytes(value), [
     ...headers,
-    ['Nats-Expected-Last-Subject-Sequence', String(revision)],
+    ['Nats-Expected-Last-Subject-Sequence', String(seq)],
   ]);
-  if (WRONG_LAST_SEQUENCE.includes(ack.error?.err_code)) {
-    throw new Failure(
-      'api',
-      'The key has changed since you opened it, so nothing was written. Cancel, and check its new value.',
-    );
-  }
+  if (WRONG_LAST_SEQUENCE.includes(ack.error?.err_code)) throw changed;
   return checked(ack).seq;
 }
 
@@ -51,7 +52,7 @@ const valueField = (text) => field('Value', h('textarea', { name: 'value', rows:
 export function addKeyButton(context, bucket) {
   return actionButton(
     context,
-    { icon: 'edit', label: 'Add key', subject: `${entryPrefix(bucket)}*` },
+    { icon: 'edit', label: 'Add key', subject: `${entryPrefix(bucket)}>` },
     {
       title: `Add a key to ${bucket.name}`,
       verb: 'Add',
@@ -69,7 +70,7 @@ export function addKeyButton(context, bucket) {
         const latest = await reader(context.session, streamName(bucket))({ last_by_subj: subject });
         if (latest && !removal(latest))
           throw new Failure('invalid', `The key ${value('key')} exists. Open it to change its value.`);
-        return `Added ${value('key')} as revision ${await write(context, subject, latest?.seq ?? 0, value('value'))}.`;
+        return `Added ${value('key')} as revision ${await write(context, bucket, latest ?? { subject }, value('value'))}.`;
       },
     },
   );
@@ -102,7 +103,7 @@ export function keyButtons(context, bucket, key, latest) {
           ttl && notice('warn', `This value was written with a TTL of its own (${ttl}). The new value will have none.`),
         ],
         command: (value) => natsCommand('kv update', [bucket.name, key, value('value'), String(latest.seq)]),
-        run: async (value) => `Saved ${key} as revision ${await write(context, subject, latest.seq, value('value'))}.`,
+        run: async (value) => `Saved ${key} as revision ${await write(context, bucket, latest, value('value'))}.`,
       },
     ),
     actionButton(
@@ -115,7 +116,7 @@ export function keyButtons(context, bucket, key, latest) {
         body: h('p', {}, `The key is deleted only if it is still at revision ${latest.seq}. Watchers are notified.`),
         command: () => natsCommand('kv del', [bucket.name, key]),
         run: async () =>
-          `Deleted ${key} in revision ${await write(context, subject, latest.seq, '', [['KV-Operation', 'DEL']])}.`,
+          `Deleted ${key} in revision ${await write(context, bucket, latest, '', [['KV-Operation', 'DEL']])}.`,
       },
     ),
   ];

@@ -5,7 +5,7 @@
 /** @import { Values } from '../ui/dialog.js' */
 import { headerFlags, natsCommand } from '../model/command.js';
 import { toBytes } from '../nats/bytes.js';
-import { parseHeader } from '../nats/protocol.js';
+import { parseHeader, statusOf } from '../nats/protocol.js';
 import { h } from '../ui/dom.js';
 import { field, input } from '../ui/widgets.js';
 import { actionButton } from './button.js';
@@ -51,7 +51,7 @@ export function publishButton(context) {
 
 /**
  * @param {Context} context
- * @param {(exchange: Exchange) => void} onResponse
+ * @param {(exchange?: Exchange) => void} onResponse Called without one when a request starts.
  */
 export function requestButton(context, onResponse) {
   return actionButton(
@@ -65,6 +65,7 @@ export function requestButton(context, onResponse) {
       run: async (value) => {
         const [subject, start] = [value('subject'), performance.now()];
         const patience = (/** @type {Message[]} */ responses) => (responses.length === 0 ? REQUEST_TIMEOUT_MS : 0);
+        onResponse();
         const [response] = await context.session.connection.request(
           subject,
           toBytes(value('payload')),
@@ -72,7 +73,7 @@ export function requestButton(context, onResponse) {
           patience,
         );
         onResponse({ subject, response, milliseconds: performance.now() - start });
-        return `Received a response from ${subject}.`;
+        return `Received ${response.status ? `the status ${statusOf(response)}` : 'a response'} from ${subject}.`;
       },
     },
   );

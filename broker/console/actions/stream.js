@@ -55,7 +55,7 @@ export function purgeButton(context, { config: { name, deny_purge } }) {
         field('Only this subject', input('filter', { placeholder: 'All subjects' })),
       ],
       async plan(value, { signal }) {
-        const filter = value('filter');
+        const filter = value('filter').trim();
         const [stream, messages] = await countMatches(context, name, filter, signal);
         // Messages that arrive after the count stay.
         const seq = stream.state.last_seq + 1;

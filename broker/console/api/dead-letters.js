@@ -35,16 +35,15 @@ const PAUSE_MS = 500;
 export function deadLetter(message) {
   const part = (/** @type {string} */ name) => header(message, `Nats-Dead-Letter-${name}`) ?? '';
   if (!part('Subject')) return undefined;
-  const reason =
-    part('Reason') === 'max_deliver' ? `Not acknowledged after ${part('Deliveries')} deliveries` : 'Terminated';
-  const remark = part('Term-Reason');
   return {
     subject: part('Subject'),
     stream: part('Stream'),
     consumer: part('Consumer'),
     key: part('Key'),
     seq: part('Sequence'),
-    reason: remark ? `${reason}: ${remark}` : reason,
+    deliveries: part('Deliveries'),
+    // As the server words it in its groups, and matches it in a search.
+    reason: [part('Reason'), part('Term-Reason')].filter(Boolean).join(' '),
   };
 }
 

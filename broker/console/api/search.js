@@ -18,6 +18,8 @@ export class Search {
   /** @type {number | undefined} */
   next;
   searched = 0;
+  /** The first and the last sequence that it has read. @type {[number, number] | undefined} */
+  covered;
   error = '';
   /** Clearing it ends the search. */
   isRunning = true;
@@ -33,6 +35,7 @@ export class Search {
       for (let page = first, bytes = 0; this.isRunning; page = await readPage(page.next)) {
         this.messages.push(...page.messages.filter((message) => contains(message, text)));
         this.searched += page.messages.length;
+        for (const { seq } of page.messages) this.covered = [this.covered?.[0] ?? seq, seq];
         this.next = page.next;
         bytes = page.messages.reduce((total, { size }) => total + size, bytes);
         const isAtLimit = this.searched >= SEARCH_MESSAGES_MAX || bytes >= SEARCH_BYTES_MAX;

@@ -68,6 +68,9 @@
  * @property {string[]} [filter_subjects]
  * @property {number} [max_ack_pending]
  * @property {number} [max_deliver]
+ * @property {string} deliver_policy
+ * @property {number} [opt_start_seq]
+ * @property {string} [opt_start_time]
  * @property {string} ack_policy
  * @property {number} [ack_wait]
  * @property {number[]} [backoff]

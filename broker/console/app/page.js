@@ -18,7 +18,8 @@ const RETRY_MS = 2000;
  * @property {string[]} names The variable segments of the view's path.
  * @property {() => void} redraw
  * @property {() => void} refresh Loads the data again.
- * @property {() => boolean} isNavigation Whether the load in progress follows a change of the URL's parameters.
+ * @property {<P>(part: P | false | undefined) => P | undefined} reuse Returns a part of the previous data if only the URL's
+ *   parameters have changed. The page then keeps showing the time at which that part was read.
  *
  * @typedef {[label: string, path: string[]][]} Links
  * @typedef {{title: string, parents?: Links, tabs?: Links}} Heading
@@ -43,6 +44,7 @@ export class Page {
   data;
   /** Why the last load failed. @type {unknown} */
   error;
+  /** When the oldest part of the data was requested. */
   loadedAt = 0;
   /** The URL has changed since the data was requested. */
   isOutdated = false;
@@ -50,17 +52,19 @@ export class Page {
   #inputs;
   #isLoading = false;
   #isWanted = false;
+  /** The next load must read everything. */
+  #isFreshWanted = false;
   #isClosed = false;
   /** @type {ReturnType<typeof setTimeout> | undefined} */
   #timer;
 
   /**
    * @param {View<T>} view
-   * @param {Omit<Context, 'refresh' | 'isNavigation'>} context
+   * @param {Omit<Context, 'refresh' | 'reuse'>} context
    */
   constructor(view, context) {
     this.view = view;
-    this.context = { ...context, refresh: () => this.refresh(), isNavigation: () => this.isOutdated };
+    this.context = { ...context, refresh: () => this.refresh(), reuse: () => undefined };
     this.#inputs = this.#currentInputs();
     this.refresh();
   }
@@ -74,7 +78,7 @@ export class Page {
     if (this.#inputs === this.#currentInputs()) return;
     this.#inputs = this.#currentInputs();
     this.isOutdated = true;
-    this.refresh();
+    this.#request();
   }
 
   /** Call when the tab becomes visible or the connection is restored. */
@@ -82,8 +86,13 @@ export class Page {
     if (this.isPolled || this.error || this.#isWanted) this.refresh();
   }
 
-  /** Loads now, or after the load in progress: a slow server never gets two at once. */
   refresh() {
+    this.#isFreshWanted = true;
+    this.#request();
+  }
+
+  /** Loads now, or after the load in progress: a slow server never gets two at once. */
+  #request() {
     clearTimeout(this.#timer);
     this.#isWanted = true;
     if (!this.#isLoading && !this.#isClosed && !document.hidden && this.context.session.isConnected) void this.#load();
@@ -100,12 +109,19 @@ export class Page {
   }
 
   async #load() {
-    [this.#isLoading, this.#isWanted] = [true, false];
-    const inputs = this.#inputs;
+    const [inputs, mayReuse] = [this.#inputs, !this.#isFreshWanted && !this.error];
+    [this.#isLoading, this.#isWanted, this.#isFreshWanted] = [true, false, false];
+    let readAt = Date.now();
+    /** @type {Context['reuse']} */
+    const reuse = (part) => {
+      if (!mayReuse || !part) return undefined;
+      readAt = this.loadedAt;
+      return part;
+    };
     let delay = this.isPolled ? (this.loadedAt ? POLL_MS : FIRST_POLL_MS) : undefined;
     try {
-      this.data = await this.view.load(this.context, this.data);
-      [this.error, this.loadedAt] = [undefined, Date.now()];
+      this.data = await this.view.load({ ...this.context, reuse }, this.data);
+      [this.error, this.loadedAt] = [undefined, readAt];
     } catch (error) {
       this.error = error;
       const isFinal = isFailure(error, 'denied', 'invalid');
@@ -116,7 +132,7 @@ export class Page {
     this.#isLoading = false;
     if (this.#isClosed) return this.close();
     this.isOutdated = inputs !== this.#inputs;
-    if (this.#isWanted) this.refresh();
+    if (this.#isWanted) this.#request();
     else if (delay !== undefined) this.#timer = setTimeout(() => this.refresh(), delay);
     this.context.redraw();
   }

@@ -32,6 +32,10 @@ export function natsCommand(command, operands, flags = []) {
 export const myelinCommand = (command, operands, flags) =>
   natsCommand(command, operands, flags).replace('nats', 'myelin');
 
+/** @param {{kind: string, namespace: string, name: string}} resource */
+export const kubectlGet = ({ kind, namespace, name }) =>
+  `kubectl get ${quote(`${kind.toLowerCase()}.jetstream.nats.io/${name}`)} ${quote(`--namespace=${namespace}`)} -o yaml`;
+
 /** @type {(scope: import('../api/jobs.js').Scope, query: {seq?: number, state?: string, end_seq?: number}) => string} */
 export function jobsCommand({ stream, consumer, key }, query) {
   const flags = Object.entries({ fairness_key: key, ...query }).filter(([, value]) => value);

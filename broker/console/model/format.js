@@ -12,7 +12,7 @@ const TIME_UNITS = [
   ['s', 1000],
 ];
 
-/** @param {number} value */
+/** @param {number | bigint} value */
 export const count = (value) => whole.format(value);
 
 /** @param {number} value */
@@ -37,10 +37,32 @@ export function duration(milliseconds) {
   return `${Math.max(0, Math.round(milliseconds / size))} ${unit}`;
 }
 
-/** A configured duration, which must not be rounded. @param {number} nanoseconds */
+/**
+ * A value in the largest unit that divides it. At least the last unit must.
+ * @param {number | bigint} value
+ * @param {[name: string, size: number][]} units
+ * @returns {[amount: bigint, unit: string]}
+ */
+export function inUnits(value, units) {
+  const [name = '', size = 1] = units.find(([, own]) => BigInt(value) % BigInt(own) === 0n) ?? [];
+  return [BigInt(value) / BigInt(size), name];
+}
+
+/** A configured duration, which must not be rounded. @param {number | bigint} nanoseconds */
 export function exactDuration(nanoseconds) {
-  const [unit, size] = TIME_UNITS.find(([, length]) => (nanoseconds / 1e6) % length === 0) ?? ['s', 1000];
-  return `${nanoseconds / 1e6 / size} ${unit}`;
+  const [seconds, rest] = [BigInt(nanoseconds) / 10n ** 9n, BigInt(nanoseconds) % 10n ** 9n];
+  if (rest > 0) return `${count(seconds)}.${String(rest).padStart(9, '0').replace(/0+$/, '')} s`;
+  const [amount, unit] = inUnits(seconds * 1000n, seconds > 0 ? TIME_UNITS : TIME_UNITS.slice(-1));
+  return `${count(amount)} ${unit}`;
+}
+
+/** A configured size. @param {number | bigint} value */
+export function exactBytes(value) {
+  const [amount, unit] = inUnits(
+    value,
+    BYTE_UNITS.map((name, power) => /** @type {[string, number]} */ ([name, 1024 ** power])).toReversed(),
+  );
+  return `${count(amount)} ${unit}`;
 }
 
 /** The server writes the year 1 for a time that is not set. @param {string | undefined} time */

@@ -2,7 +2,7 @@
 
 /** @import { Change, Filter, TextField } from '../api/dead-letters.js' */
 import { myelinCommand } from './command.js';
-import { parsePosition } from './position.js';
+import { parseEnd, parsePosition } from './position.js';
 
 /** Each field is also a parameter of the view's URL. @type {[field: TextField, label: string][]} */
 export const TEXT_FIELDS = [
@@ -25,7 +25,8 @@ export function parseFilter(value, lastSeq, now) {
   /** @type {Filter} */
   const filter = {};
   for (const [field] of TEXT_FIELDS) if (value(field)) filter[field] = value(field);
-  const [from, to] = [value('from'), value('to')].map((text) => (text ? parsePosition(text, lastSeq, now) : undefined));
+  const from = value('from') ? parsePosition(value('from'), lastSeq, now) : undefined;
+  const to = value('to') ? parseEnd(value('to'), lastSeq, now) : undefined;
   return { ...filter, since: from?.time, until: to?.time, start_seq: from?.seq, end_seq: to?.seq };
 }
 

@@ -1,7 +1,8 @@
 // The limits that the console can raise, and the Kubernetes resource that sets them instead.
 
 import { Failure } from '../nats/failure.js';
-import { bytes, count, exactDuration } from './format.js';
+import { count, exactBytes, exactDuration } from './format.js';
+import { plainNumber } from './position.js';
 
 /** @typedef {{format: (value: number) => string, units: Record<string, number>, example: string}} Measure */
 
@@ -9,14 +10,14 @@ import { bytes, count, exactDuration } from './format.js';
 const NUMBER = { format: count, units: { '': 1 }, example: '50000' };
 /** @type {Measure} */
 const SIZE = {
-  format: bytes,
+  format: exactBytes,
   units: { '': 1, b: 1, kib: 2 ** 10, mib: 2 ** 20, gib: 2 ** 30, tib: 2 ** 40 },
   example: '512 MiB or 2 GiB',
 };
 /** @type {Measure} */
 const AGE = {
   format: exactDuration,
-  units: { s: 1e9, m: 60e9, min: 60e9, h: 3600e9, d: 86_400e9 },
+  units: { ms: 1e6, s: 1e9, m: 60e9, min: 60e9, h: 3600e9, d: 86_400e9 },
   example: '12 h or 7 d',
 };
 
@@ -33,7 +34,7 @@ export const LIMITS = {
 
 /** `NaN` for invalid text. @type {(limit: Limit, text: string) => number} */
 export function parseLimit(limit, text) {
-  const [, number, unit = ''] = /^(\d+(?:\.\d+)?) *([a-z]*)$/.exec(text.trim().toLowerCase()) ?? [];
+  const [, number, unit = ''] = /^(\d+(?:\.\d+)?) *([a-z]*)$/.exec(plainNumber(text).toLowerCase()) ?? [];
   return Math.round(Number(number) * (LIMITS[limit].units[unit] ?? NaN));
 }
 
@@ -42,8 +43,8 @@ export function parseLimit(limit, text) {
  * @param {{metadata?: Record<string, string>}} config
  */
 export function ownerOf({ metadata }) {
-  const [, namespace, kind = '', name] = metadata?.['myelin.dev/owner']?.split('/') ?? [];
-  return name ? { kind, title: `${kind} ${namespace}/${name}` } : undefined;
+  const [, namespace = '', kind = '', name] = metadata?.['myelin.dev/owner']?.split('/') ?? [];
+  return name ? { kind, namespace, name, title: `${kind} ${namespace}/${name}` } : undefined;
 }
 
 /** The operator would undo a change. @param {{metadata?: Record<string, string>}} config */

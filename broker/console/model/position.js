@@ -53,12 +53,13 @@ export function unixTimeHint(seq) {
 
 /**
  * Reads a sequence, an age such as `1h30m`, a time in RFC 3339, or a date with an optional time in the browser's zone.
- * @param {string} text
+ * @param {string} entered
  * @param {number} lastSeq The stream's. A number beyond it is refused if it looks like a Unix time.
  * @param {number} [now] The end of an age.
  * @returns {{seq: number, time?: undefined} | {seq?: undefined, time: string}}
  */
-export function parsePosition(text, lastSeq, now = Date.now()) {
+export function parsePosition(entered, lastSeq, now = Date.now()) {
+  const text = plainNumber(entered);
   if (/^\d{1,15}$/.test(text)) {
     const seq = Number(text);
     const hint = seq > lastSeq && unixTimeHint(seq);
@@ -71,4 +72,21 @@ export function parsePosition(text, lastSeq, now = Date.now()) {
     'invalid',
     `"${text}" is neither a sequence nor a time such as ${timestamp(now)}, nor an age such as 1h30m.`,
   );
+}
+
+/** @param {string} text */
+export const isAge = (text) => parseAge(text.trim(), Date.now()) !== undefined;
+
+/**
+ * Reads the end of a range. Its time is exclusive, and lies after the second, or the fraction, that the text names.
+ * A message's own time thus selects it, as the console shows it or in full.
+ * @type {typeof parsePosition}
+ */
+export function parseEnd(text, lastSeq, now) {
+  const position = parsePosition(text, lastSeq, now);
+  const [hasSeconds, fraction = ''] = /\d\d:\d\d:\d\d(?:\.(\d+))?/.exec(text) ?? [];
+  if (position.time === undefined || !hasSeconds) return position;
+  const [second, next] = [position.time.slice(0, 19), String(Number(`1${fraction}`) + 1)];
+  const isCarried = next.startsWith('2');
+  return { time: isCarried ? new Date(Date.parse(`${second}Z`) + 1000).toISOString() : `${second}.${next.slice(1)}Z` };
 }

@@ -1,7 +1,7 @@
 // Problems as the views show them. The servers decide their own, and those of accounts, streams and consumers.
 
 /** @import { Account, Health, Report, Reported, Unavailable } from '../api/types.js' */
-import { bytes, count, plural, sentence } from './format.js';
+import { bytes, count, exactBytes, plural, sentence } from './format.js';
 
 /** The share of a limit from which it is reported. */
 export const NEARLY_FULL = 0.8;
@@ -105,8 +105,20 @@ export function unavailableConsumer({ stream, name, reason }) {
 export function quotas(account) {
   const tiers = Object.entries(account.tiers ?? {});
   return (tiers.length > 0 ? tiers : [/** @type {const} */ (['', account])]).flatMap(([tier, { limits, ...used }]) => [
-    { name: `${tier} File storage`.trim(), used: used.storage, limit: limits.max_storage, format: bytes },
-    { name: `${tier} Memory storage`.trim(), used: used.memory, limit: limits.max_memory, format: bytes },
-    { name: `${tier} Streams`.trim(), used: used.streams, limit: limits.max_streams, format: count },
+    {
+      name: `${tier} File storage`.trim(),
+      used: used.storage,
+      limit: limits.max_storage,
+      format: bytes,
+      exact: exactBytes,
+    },
+    {
+      name: `${tier} Memory storage`.trim(),
+      used: used.memory,
+      limit: limits.max_memory,
+      format: bytes,
+      exact: exactBytes,
+    },
+    { name: `${tier} Streams`.trim(), used: used.streams, limit: limits.max_streams, format: count, exact: count },
   ]);
 }

@@ -1,32 +1,25 @@
 // Writes JSON documents as YAML.
 
-import { duration } from './format.js';
-
-/** Options whose value is in nanoseconds. */
-const DURATIONS = new Set([
-  'max_age',
-  'duplicate_window',
-  'ack_wait',
-  'deadline',
-  'idle_heartbeat',
-  'inactive_threshold',
-  'max_expires',
-]);
 /** Text that YAML reads as a string without quotes. */
 const PLAIN = /^(?!(?:true|false|null|yes|no|on|off|y|n)$)[a-z_][\w./-]*$/i;
 
+/** JSON leaves these as they are, but YAML refuses them or reads them as line breaks. */
+const UNPRINTABLE = /[\u007f-\u009f\u2028\u2029\ufeff\ufffe\uffff]/g;
+
 /** @param {unknown} value */
-const scalar = (value) => (typeof value === 'string' && PLAIN.test(value) ? value : JSON.stringify(value));
+function scalar(value) {
+  if (typeof value === 'bigint' || (typeof value === 'string' && PLAIN.test(value))) return String(value);
+  return JSON.stringify(value).replace(
+    UNPRINTABLE,
+    (letter) => `\\u${letter.charCodeAt(0).toString(16).padStart(4, '0')}`,
+  );
+}
 
 /**
  * @param {unknown} value
  * @returns {value is object}
  */
 const isNested = (value) => typeof value === 'object' && value !== null && Object.keys(value).length > 0;
-
-/** @type {(key: string, value: unknown) => string} */
-const comment = (key, value) =>
-  DURATIONS.has(key) && typeof value === 'number' && value >= 1e9 ? ` # ${duration(value / 1e6)}` : '';
 
 /**
  * @param {object} value
@@ -41,7 +34,7 @@ function lines(value) {
   return Object.entries(value).flatMap(([key, item]) =>
     isNested(item)
       ? [`${scalar(key)}:`, ...lines(item).map((line) => `  ${line}`)]
-      : [`${scalar(key)}: ${scalar(item)}${comment(key, item)}`],
+      : [`${scalar(key)}: ${scalar(item)}`],
   );
 }
 

@@ -8,7 +8,7 @@ const CRLF = toBytes('\r\n');
 
 /**
  * @typedef {[name: string, value: string][]} Headers
- * @typedef {{subject: string, reply: string, status: number, headers: Headers, data: Uint8Array, size: number}} Message
+ * @typedef {{subject: string, reply: string, status: number, description: string, headers: Headers, data: Uint8Array, size: number}} Message
  * @typedef {{verb: string, argument: string, sid?: string, message?: Message}} Operation
  */
 
@@ -60,19 +60,23 @@ export class Parser {
  * @returns {Operation}
  */
 function delivery([subject = '', sid = '', reply = ''], body, headerSize) {
-  const { status, headers } = parseHeaders(body.subarray(0, headerSize));
-  const message = { subject, reply, status, headers, data: body.subarray(headerSize), size: body.length };
+  const head = parseHeaders(body.subarray(0, headerSize));
+  const message = { subject, reply, ...head, data: body.subarray(headerSize), size: body.length };
   return { verb: 'MSG', argument: '', sid, message };
 }
 
 /**
  * @param {Uint8Array} block
- * @returns {{status: number, headers: Headers}}
+ * @returns {{status: number, description: string, headers: Headers}}
  */
 export function parseHeaders(block) {
   const [version = '', ...lines] = toText(block).split('\r\n');
-  return { status: Number(version.split(' ')[1]) || 0, headers: lines.filter(Boolean).map(parseHeader) };
+  const [, status, ...words] = version.split(' ');
+  return { status: Number(status) || 0, description: words.join(' '), headers: lines.filter(Boolean).map(parseHeader) };
 }
+
+/** Empty for an ordinary message. @param {Message} message */
+export const statusOf = ({ status, description }) => (status ? `${status} ${description}`.trim() : '');
 
 /**
  * @param {string} line

@@ -50,9 +50,16 @@ export function matches(filter, subject) {
 
 /**
  * @param {Rules | undefined} rules
- * @param {string} subject
+ * @param {string} subject If it ends in `>`, one permitted subject that it matches is enough.
  */
 export function permits(rules, subject) {
-  const covers = (/** @type {string} */ filter) => matches(filter, subject);
-  return (rules?.allow?.some(covers) ?? true) && !rules?.deny?.some(covers);
+  const tokens = subject.split('.');
+  const isOpen = tokens.at(-1) === '>';
+  /** @param {string} filter */
+  const allows = (filter) => {
+    const rest = isOpen ? filter.split('.').slice(tokens.length - 1) : [];
+    return matches(filter, (rest.length > 0 ? [...tokens.slice(0, -1), ...rest] : tokens).join('.'));
+  };
+  const denies = (/** @type {string} */ filter) => matches(filter, subject) && (!isOpen || filter.endsWith('>'));
+  return (rules?.allow?.some(allows) ?? true) && !rules?.deny?.some(denies);
 }

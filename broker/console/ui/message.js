@@ -49,7 +49,7 @@ export function messageBody({ headers, data }) {
       h(
         'small',
         {},
-        'Rely on this only if the account has the option stamp. Otherwise any client can write that header.',
+        'Rely on this only if the account had the option stamp at the time. Otherwise any client can write that header.',
       ),
     ],
     headers.length > 0 && [

@@ -85,13 +85,14 @@ export const facts = (rows) =>
  * @param {number} used
  * @param {number} limit Not positive if there is none.
  * @param {(value: number) => string} format
+ * @param {string} [limitText] A configured limit, which `format` would round.
  */
-export function meter(used, limit, format) {
+export function meter(used, limit, format, limitText = format(limit)) {
   const share = limit > 0 ? Math.min(used / limit, 1) : 0;
   return h(
     'div.meter',
     {},
-    h('div', {}, format(used), muted(limit > 0 ? ` of ${format(limit)}` : ', no limit')),
+    h('div', {}, format(used), muted(limit > 0 ? ` of ${limitText}` : ', no limit')),
     limit > 0 &&
       h('div.track', {}, h('div.fill', { class: share >= NEARLY_FULL && 'warn', style: { width: `${share * 100}%` } })),
   );

@@ -13,6 +13,7 @@ import { card, commandLine, empty, isFound, link, muted, notice, searchBox, stat
 export const buckets = {
   heading: () => ({ title: 'Buckets' }),
   load: ({ session }) => listBuckets(session),
+  isComplete: ({ unavailable }) => unavailable.length === 0,
 
   render({ buckets: all, unavailable, total }) {
     const rows = all.filter(({ name }) => isFound(name));

@@ -109,7 +109,7 @@ function clientTable(rows, history) {
         title: 'Server',
         class: 'minor',
         sort: ({ server }) => server,
-        cell: ({ server }) => h('span.clipped', {}, server),
+        cell: ({ server }) => h('span.narrow', {}, server),
       },
       {
         title: 'Subscriptions',

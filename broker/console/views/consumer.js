@@ -17,7 +17,9 @@ import { consumerSeries, recordConsumers } from '../model/history.js';
 import { retryTimes, rulesOf } from '../model/jobs.js';
 import { preview } from '../model/payload.js';
 import { problemsOf } from '../model/problems.js';
+import { consumerResource } from '../model/resource.js';
 import { describe } from '../nats/failure.js';
+import { exactly } from '../nats/json.js';
 import { chart } from '../ui/chart.js';
 import { h } from '../ui/dom.js';
 import { href } from '../ui/location.js';
@@ -56,6 +58,8 @@ export const consumer = {
     }
   },
 
+  isComplete: ({ unread }) => !unread,
+
   actions: ({ info, parent }, context) => [
     pauseButton(context, info),
     resetButton(context, info, parent?.config.retention),
@@ -66,10 +70,7 @@ export const consumer = {
     const jobs = info.health?.jobs;
     const cards = jobs ? [fairnessCard(info, jobs, notable), workerCard(info, jobs)] : [];
     return [
-      notices(
-        problemsOf(info).filter(({ kind }) => kind !== 'DeadLetters'),
-        (problem) => limitRemedy(context, problem, parent, info),
-      ),
+      notices(problemsOf(info), (problem) => limitRemedy(context, problem, parent, info)),
       unread && notice('warn', `Cannot look up this consumer's messages. ${unread}`),
       ruleNotice(info, notable),
       jobs ? jobFigures(info, jobs) : counters(info),
@@ -77,7 +78,12 @@ export const consumer = {
       cards.some(Boolean) && h('div.columns', {}, cards),
       info.config.dead_letter_subject && deadLetters(data),
       charts(info, context),
-      h('div.columns', {}, progress(data), configCard(info.config)),
+      h(
+        'div.columns',
+        {},
+        progress(data),
+        configCard(context, info.config, consumerResource(info.stream_name, exactly(info).config)),
+      ),
     ];
   },
 };
@@ -131,7 +137,7 @@ function keyCard({ info, keys: rows, parent }, context) {
       label: 'keys',
       rows,
       columns: [
-        { title: 'Key', cell: ({ key }) => h('strong.mono.clipped', {}, key ?? '–') },
+        { title: 'Key', cell: ({ key }) => h('strong.mono.narrow', {}, key ?? '–') },
         { title: 'Waiting', class: 'number minor', cell: ({ held_back }) => count(held_back) },
         { title: 'Behind this message', class: 'fill minor', cell: inFlight },
         { title: 'Open', class: 'number', cell: open },

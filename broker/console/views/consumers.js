@@ -21,6 +21,8 @@ export const consumers = {
     return { streams, list };
   },
 
+  isComplete: ({ streams, list }) => streams.unavailable.length + list.unavailable.length === 0 && !list.isPartial,
+
   render({ streams, list }, { history }) {
     const rows = list.consumers.filter(({ name, stream_name, mqtt_client }) => isFound(name, stream_name, mqtt_client));
     const unread = [

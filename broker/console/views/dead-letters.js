@@ -1,6 +1,6 @@
 // The dead letters of a stream: grouped by reason or key, listed, and one in full.
 
-/** @import { Filter, Group, Letter } from '../api/dead-letters.js' */
+/** @import { Group, Letter } from '../api/dead-letters.js' */
 /** @import { Stored } from '../api/messages.js' */
 /** @import { Stream } from '../api/types.js' */
 /** @import { Context, View } from '../app/page.js' */
@@ -12,8 +12,9 @@ import { bytes, count, plural, timestamp } from '../model/format.js';
 import { TEXT_FIELDS, parseFilter } from '../model/letter-filter.js';
 import { Reasons, consumersOf } from '../model/reasons.js';
 import { describe } from '../nats/failure.js';
-import { h, submitting } from '../ui/dom.js';
-import { hrefWith, numberParam, param, setParams } from '../ui/location.js';
+import { h } from '../ui/dom.js';
+import { filterForm } from '../ui/filters.js';
+import { numberParam, param, setParams } from '../ui/location.js';
 import { pageLink, table } from '../ui/table.js';
 import { button, card, empty, field, input, mono, muted, notice, segments } from '../ui/widgets.js';
 import { messagePanel } from './message.js';
@@ -32,8 +33,8 @@ const FIRST_PAGE = { page: undefined, seq: undefined };
 
 /**
  * @typedef {{query: string, startedAt: number, scan: Scan, reasons: Reasons, byKey: boolean}} Groups
- * @typedef {{query: string, startedAt: number, scan: Scan, letters: Letter[]}} List
- * @typedef {{info: Stream, selected?: Stored, filter?: Filter, groups?: Groups, list?: List, invalid?: string}} Data
+ * @typedef {{query: string, scan: Scan, letters: Letter[]}} List
+ * @typedef {{info: Stream, selected?: Stored, groups?: Groups, list?: List, invalid?: string}} Data
  */
 
 /** @param {string[]} inputs */
@@ -56,7 +57,7 @@ export const deadLetters = {
         streamInfo(session, name),
         seq ? reader(session, name)({ seq }) : undefined,
       ]);
-      data = { info, selected, ...startScans(context, info, context.isNavigation() ? previous : undefined) };
+      data = { info, selected, ...startScans(context, info, previous) };
       return data;
     } finally {
       if (previous) stopScans(previous, data);
@@ -65,17 +66,30 @@ export const deadLetters = {
 
   close: stopScans,
 
-  actions: ({ info: stream, filter, list }, context) =>
-    filter &&
-    Boolean(list?.letters.length) && [
-      lettersButton(context, 'Replay all', { change: 'replay', stream, filter }),
-      lettersButton(context, 'Discard all', { change: 'discard', stream, filter }),
-    ],
+  isComplete: ({ groups, list }) => !groups?.scan.error && !list?.scan.error,
+
+  actions({ info: stream, groups, list }, context) {
+    const now = () => (groups?.query === queryOf(COUNT_INPUTS) ? groups.startedAt : Date.now());
+    const filter = () => parseFilter(param, stream.state.last_seq, now());
+    return (
+      Boolean(list?.letters.length) && [
+        lettersButton(context, 'Replay all', { change: 'replay', stream, filter }),
+        lettersButton(context, 'Discard all', { change: 'discard', stream, filter }),
+      ]
+    );
+  },
 
   render({ info, selected, groups, list, invalid }, context) {
     const error = invalid || list?.scan.error || groups?.scan.error;
     return split(
-      h('div.view', {}, filters(), error && notice('bad', error), groups && groupCard(groups), list && listCard(list)),
+      h(
+        'div.view',
+        {},
+        filters(context.refresh),
+        error && notice('bad', error),
+        groups && groupCard(groups),
+        list && listCard(list),
+      ),
       messagePanel(context, info, selected),
     );
   },
@@ -91,18 +105,19 @@ function stopScans({ groups, list }, successor) {
  * Keeps each scan whose inputs are unchanged, so choosing a group, a page or a letter does not count again.
  * @param {Context} context
  * @param {Stream} stream
- * @param {Partial<Data>} [previous]
+ * @param {Data} [previous]
  */
-function startScans({ session, redraw }, { config: { name }, state }, { groups, list } = {}) {
+function startScans({ session, redraw, reuse }, { config: { name }, state }, previous) {
+  let { groups, list } = reuse(previous?.groups?.query === queryOf(COUNT_INPUTS) && previous) ?? {};
   // An age must mean the same time for the counts, each page and the actions.
-  const startedAt = groups?.query === queryOf(COUNT_INPUTS) ? groups.startedAt : Date.now();
+  const startedAt = groups?.startedAt ?? Date.now();
   let filter;
   try {
     filter = parseFilter(param, state.last_seq, startedAt);
   } catch (error) {
     return { invalid: describe(error) };
   }
-  if (groups?.query !== queryOf(COUNT_INPUTS)) {
+  if (!groups) {
     const [reasons, byKey] = [new Reasons(), isByKey()];
     const all = { ...filter, exact_reason: undefined, by_key: byKey || undefined };
     groups = { query: queryOf(COUNT_INPUTS), startedAt, scan: new Scan(), reasons, byKey };
@@ -112,7 +127,7 @@ function startScans({ session, redraw }, { config: { name }, state }, { groups, 
       redraw,
     );
   }
-  if (list?.query !== queryOf(LIST_INPUTS) || list.startedAt !== startedAt) {
+  if (list?.query !== queryOf(LIST_INPUTS)) {
     const part = {
       ...filter,
       start_seq: Math.max(numberParam('page'), filter.start_seq ?? 0),
@@ -120,34 +135,24 @@ function startScans({ session, redraw }, { config: { name }, state }, { groups, 
     };
     /** @type {Letter[]} */
     const letters = [];
-    list = { query: queryOf(LIST_INPUTS), startedAt, scan: new Scan(), letters };
+    list = { query: queryOf(LIST_INPUTS), scan: new Scan(), letters };
     void list.scan.run(
       (signal) => letterPages(session, name, 'list', part, signal),
       (page) => letters.push(...(page.letters ?? [])),
       redraw,
     );
   }
-  return { filter, groups, list };
+  return { groups, list };
 }
 
-function filters() {
-  const onsubmit = submitting((value) => {
-    const entries = FIELDS.map(([name]) => [
-      name,
-      ['contains', 'reason'].includes(name) ? value(name) : value(name).trim(),
-    ]);
-    location.hash = hrefWith({ ...Object.fromEntries(entries), ...FIRST_PAGE });
-  });
-  return h(
-    'section.card',
-    { 'aria-label': 'Filters' },
-    h(
-      'form.toolbar.grid',
-      { onsubmit },
-      FIELDS.map(([name, label, placeholder]) => field(label, input(name, { value: param(name), placeholder }))),
-      h('button.button', {}, 'Show'),
-    ),
+/** @param {() => void} refresh */
+function filters(refresh) {
+  const fields = FIELDS.map(([name, label, placeholder]) =>
+    field(label, input(name, { value: param(name), placeholder })),
   );
+  /** A typed reason replaces a clicked one. @param {Record<string, string>} edits */
+  const clears = ({ reason }) => ({ seq: undefined, ...(reason && { exact_reason: undefined }) });
+  return h('section.card', { 'aria-label': 'Filters' }, filterForm({ fields, refresh, clears, look: 'grid' }));
 }
 
 /** @param {Scan} scan */
@@ -206,7 +211,7 @@ function listCard({ scan, letters }) {
       empty:
         !scan.next &&
         (LIST_INPUTS.some(param)
-          ? empty('search', 'No dead letter matches', 'Change or clear a filter.')
+          ? empty('search', 'No dead letter matches', `Change or clear a filter${chosen && ', or show all reasons'}.`)
           : empty(
               'good',
               'This stream holds no dead letters',
@@ -219,7 +224,7 @@ function listCard({ scan, letters }) {
           class: 'fill',
           cell: ({ original_subject, reason }) => [mono(original_subject), h('small', {}, reason)],
         },
-        { title: 'Consumer', class: 'minor', cell: ({ consumer }) => h('span.clipped', {}, consumer) },
+        { title: 'Consumer', class: 'minor', cell: ({ consumer }) => h('span.narrow', {}, consumer) },
         { title: 'Stored', class: 'number minor', cell: ({ time }) => muted(timestamp(time)) },
         { title: 'Size', class: 'number minor', cell: ({ size }) => muted(bytes(size)) },
       ],

@@ -29,10 +29,9 @@ const NAMES_MAX = 100_000;
  * @param {Entries | undefined} previous
  * @returns {Promise<Entries>}
  */
-export async function loadEntries({ session, isNavigation }, bucket, previous) {
+export async function loadEntries({ session, reuse }, bucket, previous) {
   const filter = bucket.kind === 'kv' && isFilter(param('q')) ? param('q') : '>';
-  const names =
-    isNavigation() && previous?.filter === filter ? previous.names : await listEntries(session, bucket, filter);
+  const names = reuse(previous?.filter === filter && previous.names) ?? (await listEntries(session, bucket, filter));
   const labelled = names.map((name) => ({ name, label: bucket.kind === 'kv' ? name : objectName(name) }));
   const found = labelled
     .filter(({ label }) => filter === param('q') || isFound(label))

@@ -82,7 +82,7 @@ function keyFigures(key) {
   const figures = [
     ['Waiting', count(key.waiting), key.waiting > 0 && `Oldest stored ${age(key.oldest_waiting)}`],
     ['Running', count(key.running)],
-    ['Waiting for a retry', count(key.retrying), 'Or for their dead letter'],
+    ['Waiting for a retry', count(key.retrying), key.retrying > 0 && 'Or for their dead letter'],
   ];
   if (key.unknown > 0)
     figures.push(['Unknown', count(key.unknown), 'Their worker has left, or the leader has changed']);

@@ -110,7 +110,7 @@ export function workerCard({ config, num_waiting: pulls }, { workers = [], runni
   /** @param {Worker} worker */
   const title = (worker) => {
     if (worker === unlisted) return muted('No known worker');
-    if (worker.name) return h('span', { title: worker.name }, worker.name);
+    if (worker.name) return worker.name;
     return muted(worker.address ? 'Unnamed' : 'In another account');
   };
   const idle = workers.filter((worker) => worker.running === 0).length;
@@ -147,6 +147,8 @@ export function fairnessCard(info, { keys = [] }, notable) {
   const { config } = info;
   const limit = config.max_ack_pending ?? 0;
   const held = new Set(notable.filter(isHeldByRule).map(({ key }) => key));
+  /** @type {import('../ui/table.js').Column<import('../api/types.js').KeyJobs>} */
+  const unknownJobs = { title: 'Unknown', class: 'number', cell: ({ unknown }) => figure(unknown) };
   return (
     config.fairness_key &&
     card(
@@ -169,6 +171,7 @@ export function fairnessCard(info, { keys = [] }, notable) {
           { title: 'Waiting', class: 'number', cell: ({ waiting }) => figure(waiting) },
           { title: 'Running', class: 'number', cell: ({ running }) => figure(running) },
           { title: 'Retrying', class: 'number', cell: ({ retrying }) => figure(retrying) },
+          ...(keys.some(({ unknown }) => unknown > 0) ? [unknownJobs] : []),
         ],
       }),
     )

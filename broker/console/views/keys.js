@@ -12,20 +12,22 @@ import { ago, bytes, plural, timestamp } from '../model/format.js';
 import { preview } from '../model/payload.js';
 import { checkLiteral } from '../nats/subjects.js';
 import { h } from '../ui/dom.js';
-import { numberParam, param } from '../ui/location.js';
+import { hrefWith, numberParam, param } from '../ui/location.js';
 import { messageBody } from '../ui/message.js';
 import { table } from '../ui/table.js';
-import { badge, card, empty, facts, mono, muted, searchBox } from '../ui/widgets.js';
+import { badge, card, empty, facts, mono, muted, notice, searchBox } from '../ui/widgets.js';
 import { loadEntries, streamLink, truncation } from './entries.js';
 import { opener, split } from './parts.js';
 
 /** @type {(context: Context) => Bucket} */
 const bucketOf = ({ names: [name = ''] }) => ({ kind: 'kv', name });
 
-/** @type {View<{entries: Entries, key: string, revisions?: Page}>} */
+/** @typedef {{latest: Stored, shown?: Stored, page: Page}} Revisions */
+
+/** @type {View<{entries: Entries, key: string, revisions?: Revisions}>} */
 export const keys = {
   heading: ([name = '']) => ({ title: name, parents: [['Buckets', ['buckets']]] }),
-  inputs: ['q', 'offset', 'key'],
+  inputs: ['q', 'offset', 'key', 'revision', 'older'],
   updates: 'manual',
 
   async load(context, previous) {
@@ -35,7 +37,15 @@ export const keys = {
     const [get, filter] = [reader(context.session, streamName(bucket)), entryPrefix(bucket) + key];
     checkLiteral(filter);
     const latest = await get({ last_by_subj: filter });
-    return { entries, key, revisions: latest && (await readBackward(get, { filter, first: 1, last: latest.seq })) };
+    if (!latest) return { entries, key };
+    const seq = numberParam('revision') || latest.seq;
+    const page = await readBackward(get, {
+      filter,
+      first: 1,
+      last: Math.min(numberParam('older') || latest.seq, latest.seq),
+    });
+    const shown = seq === latest.seq ? latest : await get({ seq });
+    return { entries, key, revisions: { latest, page, shown: shown?.subject === filter ? shown : undefined } };
   },
 
   actions: (_, context) => [streamLink(bucketOf(context)), addKeyButton(context, bucketOf(context))],
@@ -55,7 +65,7 @@ export const keys = {
             title: 'Key and value',
             class: 'fill',
             cell: ({ name, latest }) => [
-              opener({ key: name, revision: undefined }, mono(name)),
+              opener({ key: name, revision: undefined, older: undefined }, mono(name)),
               h('small.mono', {}, latest && summary(latest)),
             ],
           },
@@ -67,7 +77,10 @@ export const keys = {
     );
     return [
       truncation(entries),
-      split(list, key !== '' && { title: key, closes: ['key', 'revision'], body: detail(context, key, revisions) }),
+      split(
+        list,
+        key !== '' && { title: key, closes: ['key', 'revision', 'older'], body: detail(context, key, revisions) },
+      ),
     ];
   },
 };
@@ -81,41 +94,52 @@ function summary(revision) {
 /**
  * @param {Context} context
  * @param {string} key
- * @param {Page | undefined} revisions
+ * @param {Revisions | undefined} revisions
  */
 function detail(context, key, revisions) {
-  const latest = revisions?.messages[0];
-  if (!latest) return empty('search', 'The bucket does not have this key');
-  const shown = revisions.messages.find(({ seq }) => seq === numberParam('revision')) ?? latest;
+  if (!revisions) return empty('search', 'The bucket does not have this key');
+  const { latest, shown, page } = revisions;
   return [
-    facts([
-      [
-        'Revision',
-        [shown.seq, ' ', shown === latest ? badge('plain', removal(shown) ?? 'Current') : badge('warn', 'Superseded')],
-      ],
-      ['Written', timestamp(shown.time)],
-    ]),
+    shown
+      ? facts([
+          [
+            'Revision',
+            [
+              shown.seq,
+              ' ',
+              shown === latest ? badge('plain', removal(shown) ?? 'Current') : badge('warn', 'Superseded'),
+            ],
+          ],
+          ['Written', timestamp(shown.time)],
+        ])
+      : notice('warn', `The bucket does not have revision ${param('revision')} of this key.`),
     h(
       'div.actions',
       {},
       keyButtons(context, bucketOf(context), key, latest),
-      downloadButton(key, shown.seq, shown.data),
+      shown && downloadButton(key, shown.seq, shown.data),
     ),
-    messageBody(shown),
-    h('h3', {}, 'History ', revisions.next !== undefined && muted(`newest ${revisions.messages.length}`)),
+    shown && messageBody(shown),
+    h('h3', {}, 'History'),
     h(
       'div.inset',
       {},
       table({
         label: 'revisions',
-        rows: revisions.messages,
-        isSelected: (revision) => revision === shown,
+        rows: page.messages,
+        isSelected: ({ seq }) => seq === shown?.seq,
         columns: [
           { title: 'Revision', cell: ({ seq }) => opener({ revision: seq }, seq) },
           { title: 'Value', class: 'fill', cell: (revision) => mono(summary(revision)) },
           { title: 'Written', class: 'number', cell: ({ time }) => muted(ago(time)) },
         ],
       }),
+    ),
+    h(
+      'div.actions',
+      {},
+      param('older') && h('a.button', { href: hrefWith({ older: undefined }) }, 'Newest revisions'),
+      page.next !== undefined && h('a.button', { href: hrefWith({ older: page.next }) }, 'Older revisions'),
     ),
   ];
 }

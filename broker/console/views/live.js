@@ -9,7 +9,9 @@ import { CAPTURE_MESSAGES_MAX, Capture } from '../model/capture.js';
 import { natsCommand } from '../model/command.js';
 import { bytes, clock, compact, count, plural, timestamp } from '../model/format.js';
 import { preview } from '../model/payload.js';
+import { toText } from '../nats/bytes.js';
 import { describe } from '../nats/failure.js';
+import { statusOf } from '../nats/protocol.js';
 import { h, submitting } from '../ui/dom.js';
 import { numberParam, param, setParams } from '../ui/location.js';
 import { messageBody } from '../ui/message.js';
@@ -91,12 +93,7 @@ export const live = {
               ),
         ),
       ),
-      exchange &&
-        card(
-          'Response',
-          [muted(`${compact(exchange.milliseconds)} ms`), iconButton('close', 'Close the response', dismiss)],
-          padded(facts([['Request', mono(exchange.subject)]]), messageBody(exchange.response)),
-        ),
+      exchange && responseCard(exchange, dismiss),
       capture
         ? split(
             list(capture),
@@ -138,6 +135,20 @@ async function subscribe(state, filter, { session, redraw }) {
   redraw();
 }
 
+/** @type {(exchange: Exchange, dismiss: () => void) => import('../ui/dom.js').Child} */
+const responseCard = ({ subject, response, milliseconds }, dismiss) =>
+  card(
+    'Response',
+    [muted(`${compact(milliseconds)} ms`), iconButton('close', 'Close the response', dismiss)],
+    padded(
+      facts([
+        ['Request', mono(subject)],
+        ['Status', statusOf(response)],
+      ]),
+      messageBody(response),
+    ),
+  );
+
 /** @param {Capture} capture */
 function list({ messages, filter, isRunning, isAccepted, reason }) {
   const state = isRunning ? (isAccepted ? 'Subscribed' : 'Subscribing…') : reason || 'Unsubscribed';
@@ -146,7 +157,7 @@ function list({ messages, filter, isRunning, isAccepted, reason }) {
     [h('span.state', { class: isRunning ? 'good' : 'plain' }, state), searchBox('Search')],
     table({
       label: 'messages',
-      rows: messages.filter(({ subject, data }) => !param('q') || isFound(subject, preview(data))),
+      rows: messages.filter(({ subject, data }) => !param('q') || isFound(subject, toText(data))),
       order: 'Number',
       isSelected: ({ number }) => number === numberParam('message'),
       empty: empty(
@@ -174,6 +185,7 @@ function detail(message) {
   return [
     facts([
       ['Subject', mono(message.subject)],
+      ['Status', statusOf(message)],
       ['Reply to', message.reply && mono(message.reply)],
       ['Received', timestamp(message.time)],
     ]),

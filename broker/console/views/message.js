@@ -40,7 +40,8 @@ function detail(context, info, message) {
     facts([
       ['Subject', mono(message.subject)],
       ['Stored', timestamp(message.time)],
-      ['Dead letter', dead?.reason],
+      ['Dead letter', dead && (dead.reason || 'No reason given')],
+      ['Deliveries', dead?.deliveries],
       ['Fairness key', dead?.key && mono(dead.key)],
       [
         'Consumer',

@@ -9,11 +9,12 @@ import { readBackward, readForward, reader } from '../api/messages.js';
 import { Search } from '../api/search.js';
 import { bytes, clock, count, plural, timestamp } from '../model/format.js';
 import { preview } from '../model/payload.js';
-import { POSITION_EXAMPLES, parsePosition } from '../model/position.js';
+import { POSITION_EXAMPLES, isAge, parseEnd, parsePosition } from '../model/position.js';
 import { Failure } from '../nats/failure.js';
 import { checkFilter } from '../nats/subjects.js';
-import { h, submitting } from '../ui/dom.js';
-import { hrefWith, numberParam, param } from '../ui/location.js';
+import { h } from '../ui/dom.js';
+import { filterForm } from '../ui/filters.js';
+import { numberParam, param } from '../ui/location.js';
 import { pageLink, table } from '../ui/table.js';
 import { button, empty, field, input, mono, muted, notice, select } from '../ui/widgets.js';
 import { messagePanel } from './message.js';
@@ -22,19 +23,21 @@ import { opener, split, streamHeading } from './parts.js';
 /** @typedef {Range & {text: string}} Selection The filters: subject, sequences, and a text in the payload. */
 /** @typedef {{info: Stream, page: Page, query: string, selected?: Stored, invalid?: string}} Data */
 
+const LIST_INPUTS = ['subject', 'text', 'from', 'order', 'page'];
+
 const isOldestFirst = () => param('order') === 'oldest';
 
 /** @type {View<Data>} */
 export const messages = {
   heading: ([name = '']) => streamHeading(name),
-  inputs: ['subject', 'text', 'from', 'order', 'seq'],
+  inputs: [...LIST_INPUTS, 'seq'],
   updates: 'manual',
 
-  async load({ session, names: [name = ''], isNavigation, redraw }, previous) {
+  async load({ session, names: [name = ''], reuse, redraw }, previous) {
     const get = reader(session, name);
-    const query = JSON.stringify(['subject', 'text', 'from', 'order'].map(param));
+    const query = JSON.stringify(LIST_INPUTS.map(param));
     // Opening a message must not move the list under the pointer.
-    const kept = isNavigation() && previous?.query === query ? previous : undefined;
+    const kept = reuse(previous?.query === query && previous);
     if (previous && !kept) stopSearch(previous);
     const info = kept?.info ?? (await streamInfo(session, name));
     try {
@@ -49,13 +52,14 @@ export const messages = {
   },
 
   close: stopSearch,
+  isComplete: ({ page }) => !(page instanceof Search && page.error),
 
   render({ info, page, selected, invalid }, context) {
     return split(
       h(
         'section.card',
         { 'aria-label': 'Messages' },
-        filters(),
+        filters(context.refresh),
         invalid ? h('div.padded', {}, notice('bad', invalid)) : list(info, page),
       ),
       messagePanel(context, info, selected),
@@ -77,14 +81,17 @@ function stopSearch({ page }) {
 async function readSelection(get, { state }) {
   const [filter, text, from, isForward] = [param('subject') || '>', param('text'), param('from'), isOldestFirst()];
   checkFilter(filter);
-  const all = { filter, text, first: state.first_seq, last: state.last_seq };
-  const { seq = 0, time } = parsePosition(from || '0', state.last_seq);
-  let bound = seq;
-  if (time) {
-    const later = (await get({ start_time: time }))?.seq ?? state.last_seq + 1;
-    bound = isForward ? later : later - 1;
-  } else if (!bound) return all;
-  return isForward ? { ...all, first: Math.max(bound, all.first) } : { ...all, last: Math.min(bound, all.last) };
+  let { first_seq: first, last_seq: last } = state;
+  // The list starts at a sequence or time, in either order. An age always selects the messages since then.
+  const isLowerBound = isForward || isAge(from);
+  const { seq, time } = (isLowerBound ? parsePosition : parseEnd)(from || '0', last);
+  const later = time && ((await get({ start_time: time }))?.seq ?? last + 1);
+  if (isLowerBound) first = Math.max(first, later || seq || 0);
+  else last = Math.min(last, later ? later - 1 : seq || last);
+  const page = numberParam('page');
+  if (isForward) first = Math.max(first, page);
+  else last = Math.min(last, page || last);
+  return { filter, text, first, last };
 }
 
 /**
@@ -103,19 +110,9 @@ async function readPage(get, { text, ...range }, redraw) {
   return search;
 }
 
-function filters() {
-  const onsubmit = submitting((value) => {
-    location.hash = hrefWith({
-      subject: value('subject').trim(),
-      text: value('text'),
-      from: value('from').trim(),
-      order: value('order'),
-      seq: undefined,
-    });
-  });
-  return h(
-    'form.toolbar',
-    { onsubmit },
+/** @param {() => void} refresh */
+function filters(refresh) {
+  const fields = [
     field('Subject', input('subject', { value: param('subject'), placeholder: 'All subjects' })),
     field('Payload contains', input('text', { value: param('text') })),
     field('Sequence or time', input('from', { value: param('from'), placeholder: POSITION_EXAMPLES })),
@@ -130,22 +127,29 @@ function filters() {
         param('order'),
       ),
     ),
-    h('button.button', {}, 'Show'),
-  );
+  ];
+  return filterForm({ fields, refresh, clears: () => ({ seq: undefined }) });
+}
+
+/** What a search has covered. @param {Search} search */
+function coverage({ isRunning, next, covered }) {
+  if (isRunning) return ' so far';
+  if (next === undefined && !param('from') && !param('page')) return ', which is all';
+  const range = covered ? `, from sequence ${count(covered[0])} to ${count(covered[1])}` : '';
+  if (next !== undefined) return `${range}. Click ${isOldestFirst() ? 'Newer' : 'Older'} to search further`;
+  return `${range}. This search left out ${param('page') ? 'the earlier pages' : `what "${param('from')}" excludes`}`;
 }
 
 /** @param {Search} search */
 function searchState(search) {
-  const { isRunning, searched, next, error } = search;
-  const rest =
-    next === undefined ? ', which is all' : `. Click ${isOldestFirst() ? 'Newer' : 'Older'} to search further`;
+  const { isRunning, searched, error } = search;
   return h(
     'div.pager',
     {},
     h(
       'span',
       {},
-      `Found ${count(search.messages.length)} in ${plural(searched, 'message')}${isRunning ? ' so far' : rest}. ${error}`,
+      `Found ${count(search.messages.length)} in ${plural(searched, 'message')}${coverage(search)}. ${error}`,
     ),
     isRunning && button('close', 'Stop', { onclick: () => stopSearch({ page: search }) }),
   );
@@ -191,8 +195,8 @@ function list({ state }, page) {
       'footer.pager',
       {},
       h('span', {}, `${plural(page.messages.length, 'message')}. Reading here consumes nothing.`),
-      param('from') && pageLink({ from: undefined }, isOldestFirst() ? 'Oldest' : 'Newest'),
-      page.next !== undefined && pageLink({ from: page.next }, isOldestFirst() ? 'Newer' : 'Older'),
+      param('page') && pageLink({ page: undefined }, 'First page'),
+      page.next !== undefined && pageLink({ page: page.next }, isOldestFirst() ? 'Newer' : 'Older'),
     ),
   ];
 }

@@ -56,6 +56,12 @@ export const overview = {
     return { report, account, lists: isLarge ? undefined : await loadLists(context) };
   },
 
+  isComplete: ({ report, lists }) =>
+    typeof report === 'object' &&
+    report.complete &&
+    !lists?.streams.unavailable.length &&
+    !lists?.consumers.unavailable.length,
+
   render(data, context) {
     const { report, account, lists } = data;
     if (!account) return summary(data);
@@ -64,7 +70,7 @@ export const overview = {
       lists?.streams.streams.flatMap(({ cluster }) => (cluster?.name && cluster.leader ? [cluster] : [])) ?? [];
     return [
       summary(data),
-      typeof report === 'object' && report.complete && figures(report),
+      typeof report === 'object' && report.totals.streams > 0 && figures(report),
       charts(data, context),
       h(
         'div.columns',
@@ -116,12 +122,13 @@ function summary({ report, lists }) {
 }
 
 /** @param {Report} report */
-function figures({ totals }) {
+function figures({ totals, complete }) {
+  const total = (/** @type {number} */ value) => [!complete && h('small', {}, 'At least '), count(value)];
   return stats([
-    ['Streams', link(['streams'], count(totals.streams)), `${count(totals.replicated)} replicated`],
-    ['Messages', count(totals.messages), bytes(totals.bytes)],
-    ['Consumers', link(['consumers'], count(totals.consumers)), 'Of all streams'],
-    ['Backlog', count(totals.pending), `${count(totals.ack_pending)} unacknowledged`],
+    ['Streams', link(['streams'], total(totals.streams)), `${count(totals.replicated)} replicated`],
+    ['Messages', total(totals.messages), bytes(totals.bytes)],
+    ['Consumers', link(['consumers'], total(totals.consumers)), complete ? 'Of all streams' : 'Of those that answered'],
+    ['Backlog', total(totals.pending), `${count(totals.ack_pending)} unacknowledged`],
   ]);
 }
 
@@ -129,13 +136,15 @@ function figures({ totals }) {
  * @param {Data} data
  * @param {Context} context
  */
-function charts({ lists }, { history, redraw }) {
+function charts({ report, lists }, { history, redraw }) {
   const series = (/** @type {string} */ name, /** @type {string} */ key) => ({ name, points: history.values(key) });
   return h(
     'div.columns',
     {},
     lists && chart('Throughput', [series('Stored', 'stored'), series('Delivered', 'delivered')], rate, redraw),
-    history.values('backlog').length > 0 &&
+    // Its last point would pass for the present backlog.
+    typeof report === 'object' &&
+      report.complete &&
       chart('Backlog', [series('Waiting', 'backlog'), series('Unacknowledged', 'unacked')], count, redraw),
   );
 }
@@ -179,6 +188,10 @@ function usage(account) {
   return card(
     'Account limits',
     undefined,
-    padded(facts(quotas(account).map(({ name, used, limit, format }) => [name, meter(used, limit, format)]))),
+    padded(
+      facts(
+        quotas(account).map(({ name, used, limit, format, exact }) => [name, meter(used, limit, format, exact(limit))]),
+      ),
+    ),
   );
 }

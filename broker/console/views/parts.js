@@ -5,11 +5,13 @@
 /** @import { Child } from '../ui/dom.js' */
 /** @import { Changes } from '../ui/location.js' */
 /** @import { Column } from '../ui/table.js' */
+import { kubectlGet } from '../model/command.js';
 import { count, rate } from '../model/format.js';
 import { consumerSeries } from '../model/history.js';
 import { heldBack } from '../model/jobs.js';
 import { ownerOf } from '../model/limits.js';
 import { problemsOf, severity } from '../model/problems.js';
+import { manifestOf } from '../model/resource.js';
 import { toYaml } from '../model/yaml.js';
 import { sparkline } from '../ui/chart.js';
 import { h } from '../ui/dom.js';
@@ -17,7 +19,7 @@ import { icon } from '../ui/icons.js';
 import { href, hrefWith } from '../ui/location.js';
 import { table } from '../ui/table.js';
 import { copy } from '../ui/toast.js';
-import { button, card, codeBlock, link, muted, padded, status } from '../ui/widgets.js';
+import { button, card, codeBlock, commandLine, link, muted, padded, status } from '../ui/widgets.js';
 
 /** @type {(stream: string) => import('../app/page.js').Heading} */
 export const streamHeading = (stream) => ({
@@ -59,12 +61,22 @@ export function consumerHeading([stream = '', name = ''], data) {
 /** @type {(stream: string, seq: number) => string} */
 export const messageHref = (stream, seq) => href(['streams', stream, 'messages'], { from: seq, order: 'oldest', seq });
 
-/** @param {object} config */
-export function configCard(config) {
-  const yaml = toYaml(config);
+/**
+ * The page cannot know the connection and the policies of an existing resource, which a copy would reset.
+ * @param {import('../app/page.js').Context} context
+ * @param {{metadata?: Record<string, string>}} config
+ * @param {import('../model/resource.js').Resource} resource
+ */
+export function configCard({ session: { connection, user } }, config, resource) {
+  const { cluster, server_name: server, remote_account: account = user.account_name } = connection.info;
+  // A single server has no cluster name, but is the first pod of its NatsCluster.
+  const clusterRef = { name: cluster || server.replace(/-0$/, ''), ...(account && account !== '$G' && { account }) };
+  const existing = ownerOf(config);
+  const yaml = toYaml(existing ? { spec: resource.spec } : manifestOf(resource, clusterRef));
   return card(
     'Configuration',
-    button('copy', 'Copy as YAML', { onclick: () => copy(yaml) }),
+    !existing && button('copy', 'Copy as YAML', { onclick: () => copy(yaml) }),
+    existing && padded(commandLine(kubectlGet(existing))),
     h('div.config', {}, codeBlock('Configuration as YAML', yaml)),
   );
 }

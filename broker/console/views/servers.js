@@ -6,11 +6,11 @@
 /** @import { Column } from '../ui/table.js' */
 /** @import { Tone } from '../ui/widgets.js' */
 import { DETAILED_STREAMS_MAX, allProblems, surveyServers } from '../api/system.js';
-import { bytes, count, duration, plural, rate, roundTrip, sentence } from '../model/format.js';
+import { bytes, count, duration, exactDuration, plural, rate, roundTrip, sentence } from '../model/format.js';
 import { leaderCount, serverGraph } from '../model/graph.js';
 import { recordTotalRate, sum } from '../model/history.js';
-import { reportedOfAccount, scopeOf, severity, worstFirst } from '../model/problems.js';
-import { clusterProblems, serverProblems } from '../model/server-problems.js';
+import { evaluate, reportedOfAccount, scopeOf, severity, worstFirst } from '../model/problems.js';
+import { clusterProblems, serverProblems, silentMembers } from '../model/server-problems.js';
 import { chart } from '../ui/chart.js';
 import { h } from '../ui/dom.js';
 import { verdict } from '../ui/problems.js';
@@ -40,7 +40,7 @@ const REBALANCE = {
   waiting: ['warn', 'Waiting'],
 };
 
-/** @typedef {{servers: Server[], meta?: MetaGroup, report: Report | string}} Data */
+/** @typedef {{servers: Server[], meta?: MetaGroup, report: Report | string, silent: string[]}} Data */
 
 /** `null` for a user of another account. @type {View<Data | null>} */
 export const servers = {
@@ -61,8 +61,14 @@ export const servers = {
         survey.servers.map(({ name }) => `server ${name} ${direction}`),
       );
     }
-    return { ...survey, report };
+    // Without a meta leader, or without JetStream, only an earlier survey knows a server that has stopped.
+    const known = [...silentMembers(survey.servers, survey.meta), ...(previous?.servers ?? [])].map(({ name }) => name);
+    const earlier = new Set([...known, ...(previous?.silent ?? [])]);
+    for (const { name } of survey.servers) earlier.delete(name);
+    return { ...survey, report, silent: [...earlier] };
   },
+
+  isComplete: (data) => !data || (data.silent.length === 0 && typeof data.report === 'object' && data.report.complete),
 
   render(survey, { history, redraw }) {
     if (!survey) {
@@ -81,7 +87,7 @@ export const servers = {
         ),
       );
     }
-    const { servers: all, meta } = survey;
+    const { servers: all, meta, silent } = survey;
     const [nodes, edges] = serverGraph(all, meta);
     const picture = card(
       'Servers and links',
@@ -101,9 +107,9 @@ export const servers = {
         h('div.view', {}, chart('Messages', traffic, rate, redraw), meta && metaCard(meta), backupCard(all)),
       ),
       card(
-        plural(all.length, 'server'),
+        plural(all.length + silent.length, 'server'),
         searchBox('Search servers'),
-        serverTable(all.filter(({ name, cluster }) => isFound(name, cluster))),
+        serverTable([...all, ...silent.map((name) => ({ name }))]),
       ),
       linkCard(all),
     ];
@@ -172,8 +178,7 @@ function metaCard({ leader, cluster_size: size, replicas = [], rebalance }) {
 /** @param {Server[]} all */
 function backupCard(all) {
   const parts = all.flatMap(({ jetstream }) => jetstream?.backup ?? []);
-  const longest = (/** @type {'age' | 'interval'} */ field) =>
-    duration(Math.max(...parts.map((part) => part[field])) / 1e6);
+  const longest = (/** @type {'age' | 'interval'} */ field) => Math.max(...parts.map((part) => part[field]));
   return (
     parts.length > 0 &&
     card(
@@ -181,7 +186,7 @@ function backupCard(all) {
       undefined,
       padded(
         facts([
-          ['Age', `${longest('age')}, at an interval of ${longest('interval')}`],
+          ['Age', `${duration(longest('age') / 1e6)}, at an interval of ${exactDuration(longest('interval'))}`],
           ['Streams', count(sum(parts, (part) => part.streams))],
           ['Uploaded', `${bytes(sum(parts, (part) => part.uploaded_bytes))} since the servers started`],
         ]),
@@ -190,20 +195,29 @@ function backupCard(all) {
   );
 }
 
-/** @param {Server[]} rows */
-function serverTable(rows) {
+/** A server that did not answer has only its name. @typedef {Server | (Partial<Server> & {name: string, stats?: undefined})} Row */
+
+/** @param {Row[]} all */
+function serverTable(all) {
+  const rows = all.filter(({ name, cluster }) => isFound(name, cluster));
+  /** @param {Row} row */
+  const problems = (row) =>
+    row.stats ? serverProblems(row) : evaluate(row.name, undefined, [[true, 'bad', 'No answer', '']]);
   /**
    * @param {string} title
-   * @param {(server: Server) => number | undefined} value
+   * @param {(server: Server) => number | undefined} read
    * @param {(value: number) => string} format
-   * @returns {Column<Server>}
+   * @returns {Column<Row>}
    */
-  const number = (title, value, format) => ({
-    title,
-    class: 'number minor',
-    sort: (server) => value(server) ?? -1,
-    cell: (server) => (value(server) === undefined ? '–' : format(value(server) ?? 0)),
-  });
+  const number = (title, read, format) => {
+    const value = (/** @type {Row} */ row) => (row.stats ? read(row) : undefined);
+    return {
+      title,
+      class: 'number minor',
+      sort: (row) => value(row) ?? -1,
+      cell: (row) => (value(row) === undefined ? '–' : format(value(row) ?? 0)),
+    };
+  };
   return table({
     label: 'servers',
     rows,
@@ -218,11 +232,7 @@ function serverTable(rows) {
           h('small', {}, [cluster, version].filter(Boolean).join(' · ')),
         ],
       },
-      {
-        title: 'Status',
-        sort: (server) => severity(serverProblems(server)),
-        cell: (server) => status(serverProblems(server)),
-      },
+      { title: 'Status', sort: (server) => severity(problems(server)), cell: (server) => status(problems(server)) },
       {
         title: 'Storage',
         sort: ({ jetstream }) => jetstream?.storage ?? -1,

@@ -8,10 +8,12 @@ import { purgeButton } from '../actions/stream.js';
 import { listConsumers, streamInfo } from '../api/jetstream.js';
 import { addClientIds } from '../api/mqtt.js';
 import { natsCommand } from '../model/command.js';
-import { ago, bytes, count, duration, rate, timestamp } from '../model/format.js';
+import { ago, bytes, count, duration, exactBytes, exactDuration, rate, timestamp } from '../model/format.js';
 import { replicaGraph } from '../model/graph.js';
 import { recordConsumers, recordStreams, streamSeries } from '../model/history.js';
 import { problemsOf, unavailableConsumer } from '../model/problems.js';
+import { streamResource } from '../model/resource.js';
+import { exactly } from '../nats/json.js';
 import { chart } from '../ui/chart.js';
 import { h } from '../ui/dom.js';
 import { href } from '../ui/location.js';
@@ -39,6 +41,8 @@ export const stream = {
     await addClientIds(session, list.consumers);
     return { info, list };
   },
+
+  isComplete: ({ list }) => list.unavailable.length === 0 && !list.isPartial,
 
   actions: ({ info }, context) => purgeButton(context, info),
 
@@ -89,14 +93,15 @@ export const stream = {
           cluster?.name && cluster.leader && card('Replicas', undefined, topology(...replicaGraph([cluster]))),
           details(info),
         ),
-        configCard(config),
+        configCard(context, config, streamResource(exactly(info).config)),
       ),
     ];
   },
 };
 
 /** @param {Stream} info */
-function details({ config, state, created }) {
+function details(info) {
+  const [{ config, state, created }, exact] = [info, exactly(info).config];
   return card(
     'Details',
     undefined,
@@ -109,9 +114,12 @@ function details({ config, state, created }) {
           'Retention',
           config.sealed ? 'Sealed: takes no new messages' : (RETENTION[config.retention] ?? config.retention),
         ],
-        ['Size limit', config.max_bytes > 0 && meter(state.bytes, config.max_bytes, bytes)],
-        ['Message limit', config.max_msgs > 0 && meter(state.messages, config.max_msgs, count)],
-        ['Age limit', config.max_age > 0 && duration(config.max_age / 1e6)],
+        [
+          'Size limit',
+          config.max_bytes > 0 && meter(state.bytes, config.max_bytes, bytes, exactBytes(exact.max_bytes)),
+        ],
+        ['Message limit', config.max_msgs > 0 && meter(state.messages, config.max_msgs, count, count(exact.max_msgs))],
+        ['Age limit', config.max_age > 0 && exactDuration(exact.max_age)],
         ['Created', timestamp(created)],
       ]),
     ),

@@ -8,7 +8,7 @@
 /** @import { Problem } from '../model/problems.js' */
 /** @import { Column } from '../ui/table.js' */
 import { LIST_PAGE, listStreams, searchStreams } from '../api/jetstream.js';
-import { ago, bytes, plural, rate } from '../model/format.js';
+import { ago, bytes, plural, rate, some } from '../model/format.js';
 import { recordStreams, streamSeries } from '../model/history.js';
 import { severity, problemsOf, unavailableStream } from '../model/problems.js';
 import { sparkline } from '../ui/chart.js';
@@ -46,6 +46,8 @@ export const streams = {
     recordStreams(history, list.streams);
     return { ...list, isLarge };
   },
+
+  isComplete: ({ unavailable }) => unavailable.length === 0,
 
   render(list, { history }) {
     /** @type {Row[]} */
@@ -117,9 +119,9 @@ function columns(history) {
 
 /** @param {Stream} stream */
 function origin({ config, mirror, sources = [] }) {
-  return [
+  return some([
     ...(config.subjects ?? []),
     ...(mirror ? [`mirror of ${mirror.name}`] : []),
     ...sources.map(({ name }) => `from ${name}`),
-  ].join(', ');
+  ]);
 }

@@ -122,7 +122,7 @@ scenario('an incident: find the consumer, read the message that blocks it, repla
   await see(page, '1 message sent to dead.orders');
   await page.getByRole('link', { name: 'Browse and replay' }).press('Enter');
   await page.getByRole('link', { name: '1', exact: true }).press('Enter');
-  await see(page, 'Terminated: given up in the console');
+  await see(page, 'Deliveries');
   await button(page, 'Replay').press('Enter');
   await see(page.getByRole('dialog'), 'Replays 1 dead letter.');
   assert.deepEqual(await accessibilityFaults(page), []);

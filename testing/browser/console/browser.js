@@ -139,6 +139,9 @@ export async function act(page, action, fields = {}) {
 export const figure = (page, label) =>
   page.locator('.stats > div').filter({ has: page.getByText(label, { exact: true }) });
 
+/** @type {(page: Page, label: string) => Promise<string>} */
+export const fact = (page, label) => page.locator(`dt:text-is("${label}") + dd`).innerText();
+
 /** Waits for the cells of a card's table. @type {(page: Page, title: string, rows: string[][]) => Promise<unknown>} */
 export const listed = (page, title, rows) =>
   until(`${title} lists ${JSON.stringify(rows)}`, async () => {

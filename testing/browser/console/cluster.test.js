@@ -3,8 +3,21 @@
 /** @import { Page } from 'playwright-core' */
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
-import { accessibilityFaults, button, go, launch, logIn, rewriteResponses, see, visit } from './browser.js';
-import { api, startCluster, until } from './servers.js';
+import {
+  accessibilityFaults,
+  button,
+  figure,
+  go,
+  launch,
+  listed,
+  logIn,
+  rewriteResponses,
+  see,
+  visit,
+} from './browser.js';
+import { addConsumer, take } from './jobs.js';
+import { PATIENCE_MS, api, startCluster, until } from './servers.js';
+import { store } from './shop.js';
 
 const [servers, browser] = await Promise.all([startCluster(), launch()]);
 after(() => Promise.all([browser.close(), ...servers.map((server) => server.kill())]));
@@ -59,6 +72,27 @@ test('quarantined streams and a move in progress are shown', () =>
     await go(page, '', 'Quarantined');
   }));
 
+test('after a leader change, jobs keep their states, and the figures agree with the keys', async () => {
+  await until('the stream exists', () =>
+    api(client, 'STREAM.CREATE.JOBS', { name: 'JOBS', subjects: ['jobs.>'], num_replicas: 3 }).catch(console.error),
+  );
+  await addConsumer(client, 'JOBS', 'w', { fairness_key: 'tokens:2' });
+  await Promise.all(Array.from({ length: 35 }, () => store(client, 'jobs.acme', '')));
+  for (let index = 0; index < 35; index++) {
+    const job = await take(client, 'JOBS.w');
+    if (index < 30) await client.request(job.reply ?? '', `-NAK {"delay": ${3600e9}}`, { timeout: PATIENCE_MS });
+  }
+  await api(client, 'STREAM.LEADER.STEPDOWN.JOBS');
+  await visit(browser, servers[0].consoleUrl, async (page) => {
+    await logIn(page, 'ops');
+    await go(page, 'streams/JOBS/consumers/w', 'the leader has changed');
+    await see(page, 'Failing.');
+    assert.deepEqual(await page.locator('.stats .value').allInnerTexts(), ['0', '0', '30', '5', '100%']);
+    await listed(page, 'Largest fairness keys', [['acme', '0', '0', '30', '5']]);
+  });
+  await api(client, 'STREAM.DELETE.JOBS');
+});
+
 test("the views recover when a stream's leader is killed", async () => {
   const leader = await until('the stream has a leader', async () => {
     const info = await api(client, 'STREAM.INFO.ORDERS').catch(console.error);
@@ -66,15 +100,32 @@ test("the views recover when a stream's leader is killed", async () => {
       info?.cluster.replicas?.filter((/** @type {{current: boolean}} */ peer) => peer.current).length === 2;
     return isCurrent && servers.find(({ name }) => name === info.cluster.leader);
   });
-  await visit(browser, (servers.find((server) => server !== leader) ?? leader).consoleUrl, async (page) => {
+  const survivor = servers.find((server) => server !== leader) ?? leader;
+  let singles = 0;
+  await until('that server has the only copy of a stream', async () => {
+    const name = `SINGLE_${singles++}`;
+    return (await api(client, `STREAM.CREATE.${name}`, { name })).cluster.leader === leader.name;
+  });
+  await addConsumer(client, 'ORDERS', 'w');
+  await visit(browser, survivor.consoleUrl, async (page) => {
     await logIn(page, 'ops');
+    await see(page.getByRole('region', { name: 'Backlog' }), 'Unacknowledged');
     await go(page, 'streams/ORDERS', 'Accepts writes');
     await leader.kill();
     await picture(page, new RegExp(`^(?=.*${leader.name}, Offline)(?=.*leader, Accepts writes)`));
+    await store(await survivor.connect(), 'ORDERS', '');
     await go(page, '', 'Replica offline');
+    await see(figure(page, 'Backlog'), 'At least 1');
+    await see(page, /^Updated [\d:]+, incomplete$/);
+    assert.equal(
+      await page.getByRole('region', { name: 'Backlog', exact: true }).count(),
+      0,
+      'no chart ends in an old value',
+    );
     await button(page, 'Log out').click();
     await logIn(page, 'admin');
     await picture(page, new RegExp(`${leader.name}, Offline`));
+    await see(page.getByRole('row', { name: leader.name }), 'No answer');
     await servers.findLast((server) => server !== leader)?.kill();
     await button(page, 'Log out').click();
     await logIn(page, 'ops');

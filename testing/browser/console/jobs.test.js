@@ -5,6 +5,7 @@ import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
 import {
   accessibilityFaults,
+  act,
   button,
   figure,
   go,
@@ -15,8 +16,8 @@ import {
   see,
   visit,
 } from './browser.js';
-import { addConsumer, take } from './jobs.js';
-import { api, startSingle } from './servers.js';
+import { addConsumer, failJobs, take } from './jobs.js';
+import { ACCOUNTS, Server, api, startSingle, until } from './servers.js';
 import { store } from './shop.js';
 
 const MARKUP = '<b>bold</b>';
@@ -136,6 +137,68 @@ scenario('a push consumer has no list of workers, and says that its subscriber i
   await create('PUSHED', ['a'], { deliver_subject: 'pushed' });
   await go(page, 'streams/PUSHED/consumers/w', 'without a subscriber');
   assert.equal(await page.getByRole('region', { name: 'Workers' }).count(), 0);
+});
+
+scenario('a client that has left with its jobs is no worker', async (page) => {
+  await create('LEFT', ['a', 'b', 'c']);
+  for (let index = 0; index < 3; index++) {
+    const worker = await server.connect('ops');
+    await take(worker, 'LEFT.w');
+    await worker.close();
+  }
+  await go(page, 'streams/LEFT/consumers/w', 'No client has a job');
+  await see(figure(page, 'Unknown'), /^3$/);
+  assert.equal(await figure(page, 'Running').locator('.value').innerText(), '0');
+});
+
+test('a worker behind a leafnode has a running job, and no name', async (context) => {
+  const hub = await Server.start(
+    'hub',
+    `jetstream { store_dir: "%DIR%", domain: hub }\nleafnodes { listen: "127.0.0.1:-1" }\n${ACCOUNTS}`,
+  );
+  context.after(() => hub.kill());
+  const port = await until('the hub listens', () => /leafnode connections on .*:(\d+)/.exec(hub.log)?.[1]);
+  const remote = `url: "nats://ops:ops@127.0.0.1:${port}"`;
+  const edge = await Server.start('edge', `leafnodes { remotes: [{ ${remote} }] }\ndefault_js_domain { "$G": hub }`);
+  context.after(() => edge.kill());
+  const [near, far] = await Promise.all([hub.connect(), edge.connect()]);
+  await api(near, 'STREAM.CREATE.FAR', { name: 'FAR' });
+  await store(near, 'FAR', 'job');
+  await addConsumer(near, 'FAR', 'w');
+  await until('the leafnode is connected', () => take(far, 'FAR.w').catch(() => undefined));
+  await visit(browser, hub.consoleUrl, async (page) => {
+    await logIn(page, 'ops');
+    await go(page, 'streams/FAR/consumers/w', 'Workers');
+    await listed(page, 'Workers', [['No known worker', '', '1', '0']]);
+    await go(page, 'streams/FAR/consumers/w/jobs?job=1', 'Not known');
+  });
+});
+
+scenario('dead letters count as failures, also after they are discarded', async (page) => {
+  await failJobs(
+    client,
+    'TERM',
+    Array.from({ length: 27 }, () => ['a', '', 'bad']),
+  );
+  for (let index = 0; index < 3; index++) {
+    await store(client, 'TERM.a', '');
+    (await take(client, 'TERM.w')).respond('+ACK');
+  }
+  await go(page, 'streams/TERM/consumers/w', '27 of the last 30 attempts');
+  await see(figure(page, 'Failure rate'), '90%');
+  await see(page.locator('.notices'), 'Dead letters.');
+  await go(page, 'streams/TERM_DEAD/dead-letters', 'Discard all');
+  await (await act(page, 'Discard all', { confirm: 'TERM_DEAD' })).waitFor({ state: 'detached' });
+  await go(page, '?problems=all', 'Discarding those does not change this count');
+  await page.getByRole('link', { name: /Dead letters waiting.*TERM_DEAD/ }).waitFor({ state: 'detached' });
+});
+
+scenario('jobs whose dead letter no stream stores have a state', async (page) => {
+  await create('UNSTORED', ['a', 'b', 'c'], { dead_letter_subject: 'nowhere' });
+  for (let index = 0; index < 3; index++) (await take(client, 'UNSTORED.w')).respond('+TERM');
+  await go(page, 'streams/UNSTORED/consumers/w', 'No stream stores that subject');
+  await see(figure(page, 'Given up'), /^3$/);
+  assert.equal(await page.getByText('workers have stopped').count(), 0);
 });
 
 scenario('giving up says whether the job had finished meanwhile', async (page) => {

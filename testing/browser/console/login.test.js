@@ -2,8 +2,13 @@
 
 /** @import { Page } from 'playwright-core' */
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { generateKeyPairSync, sign } from 'node:crypto';
 import { once } from 'node:events';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { connect, createServer } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { after, test } from 'node:test';
 import { nkeys } from '@nats-io/transport-node';
 import { accessibilityFaults, button, go, launch, logIn, see, submitLogin, visit } from './browser.js';
@@ -15,6 +20,8 @@ after(() => browser.close());
 
 /** @typedef {ReturnType<typeof nkeys.createUser>} KeyPair */
 
+const encode = (/** @type {object} */ value) => Buffer.from(JSON.stringify(value)).toString('base64url');
+
 /** @param {KeyPair} key */
 const seedOf = (key) => new TextDecoder().decode(key.getSeed());
 
@@ -24,7 +31,6 @@ const seedOf = (key) => new TextDecoder().decode(key.getSeed());
  * @param {object} nats
  */
 function issue(issuer, subject, nats, claims = {}) {
-  const encode = (/** @type {object} */ value) => Buffer.from(JSON.stringify(value)).toString('base64url');
   const body = {
     iss: issuer.getPublicKey(),
     sub: subject.getPublicKey(),
@@ -98,6 +104,43 @@ test('a token or a cookie logs in, and plain HTTP from another host is pointed o
     await button(page, 'Continue without credentials').click();
     await button(page, 'Log out').waitFor();
   });
+});
+
+test('over TLS, an OIDC token logs in as its user, pasted or from the cookie of a sign-on proxy', async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'myelin-console-'));
+  t.after(() => rmSync(directory, { recursive: true }));
+  const request =
+    'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=console -keyout key -out cert';
+  execFileSync('openssl', request.split(' '), { cwd: directory, stdio: 'pipe' });
+  const { publicKey, privateKey } = generateKeyPairSync('ed25519');
+  writeFileSync(join(directory, 'jwks'), JSON.stringify({ keys: [publicKey.export({ format: 'jwk' })] }));
+  const tokenOf = (/** @type {string} */ sub) => {
+    const claims = { iss: 'https://login.test', aud: 'nats', sub, exp: Math.floor(Date.now() / 1000) + 3600 };
+    const signed = `${encode({ typ: 'JWT', alg: 'EdDSA' })}.${encode(claims)}`;
+    return `${signed}.${sign(null, Buffer.from(signed), privateKey).toString('base64url')}`;
+  };
+  const server = await Server.start(
+    'login',
+    `oidc { issuer: "https://login.test", audiences: [nats], jwks_file: "${directory}/jwks" }
+    accounts { SHOP { users: [{ user: ann, oidc { subject: ann-7 } }] } }
+    authorization { timeout: 180 }`,
+    `token_cookie: session, tls { cert_file: "${directory}/cert", key_file: "${directory}/key", timeout: 180 }`,
+  );
+  t.after(() => server.kill());
+  const url = server.consoleUrl.replace('http://127.0.0.1', 'https://console.test');
+  /** @param {Page} page */
+  const steps = async (page) => {
+    await submit(page, 'Token', 'Token', tokenOf('stranger'));
+    await see(page, REFUSED);
+    assert.equal(await page.getByText('plain HTTP').count(), 0);
+    await submit(page, 'Token', 'Token', `${tokenOf('ann-7')} `);
+    await see(page, 'ann · SHOP');
+    await button(page, 'Log out').click();
+    await page.context().addCookies([{ name: 'session', value: tokenOf('ann-7'), url, httpOnly: true, secure: true }]);
+    await button(page, 'Continue without credentials').click();
+    await see(page, 'ann · SHOP');
+  };
+  await visit(browser, url, steps, { ignoreHTTPSErrors: true });
 });
 
 test('a credentials file logs in until it expires or is revoked', async (t) => {

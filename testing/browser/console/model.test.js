@@ -91,6 +91,13 @@ test('a deny rule wins, and an allow list excludes the rest', () => {
   );
 });
 
+test('a subject that ends in > is permitted if one subject below it is', () => {
+  for (const allow of ['>', 'kv.>', 'kv.b.>', 'kv.b.*', 'kv.b.team.>', 'kv.*.team.a'])
+    assert.ok(permits({ allow: [allow], deny: ['kv.b.*', 'kv.b.secret.>'] }, 'kv.b.>'), allow);
+  for (const allow of ['kv.b', 'kv.c.>', '*']) assert.ok(!permits({ allow: [allow] }, 'kv.b.>'), allow);
+  for (const deny of ['>', 'kv.*.>', 'kv.b.>']) assert.ok(!permits({ deny: [deny] }, 'kv.b.>'), deny);
+});
+
 test('pages in both directions have each match once, within their limits', async () => {
   const sequences = [
     ...Array.from({ length: 300 }, (_, at) => at + 5),
@@ -201,8 +208,8 @@ test('payloads and configurations keep their values', () => {
     ['JSON', 'Text', 'Hex'],
   );
   assert.equal(
-    toYaml({ a: ['x.>', { b: 'no', c: 1 }], d: {}, max_age: 3e11 }),
-    'a:\n  - "x.>"\n  - b: "no"\n    c: 1\nd: {}\nmax_age: 300000000000 # 5 min\n',
+    toYaml({ a: ['x.>', { b: 'no', c: 1 }], d: {}, e: 2n ** 63n - 1n, f: '\u0085' }),
+    'a:\n  - "x.>"\n  - b: "no"\n    c: 1\nd: {}\ne: 9223372036854775807\nf: "\\u0085"\n',
   );
 });
 

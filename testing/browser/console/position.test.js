@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { parsePosition } from '../../../broker/console/model/position.js';
+import { parseEnd, parsePosition } from '../../../broker/console/model/position.js';
 
 process.env.TZ = 'Europe/Berlin';
 const NOW = Date.parse('2027-01-04T12:00:00Z');
@@ -30,6 +30,23 @@ test('a time that does not exist, or any other text, is refused', () => {
   const dates = ['2027-02-30', '2027-02-30T00:00:00Z', '2027-01-03 24:00', '2027-03-28 02:30', '2027-01-03 15'];
   for (const text of [...dates, '2027-01-03T15:00:05+25:00', '', 'h', '1h30', '-2h', '2w', '99999999999d', '1.5'])
     assert.throws(() => parsePosition(text, 5, NOW), /neither a sequence nor a time/, text);
+});
+
+test('an end includes the second or the fraction that it names', () => {
+  for (const [text, time] of Object.entries({
+    '2027-01-03 15:00:59': '2027-01-03T14:01:00.000Z',
+    '2027-01-03T15:00:05.012345678Z': '2027-01-03T15:00:05.012345679Z',
+    '2027-01-03T15:00:05.999Z': '2027-01-03T15:00:06.000Z',
+    '2027-01-03': '2027-01-02T23:00:00.000Z',
+    '2h': '2027-01-04T10:00:00.000Z',
+  }))
+    assert.deepEqual(parseEnd(text, 5, NOW), { time }, text);
+});
+
+test('spaces around a position, and commas between thousands, do not count', () => {
+  assert.deepEqual(parsePosition(' 2h ', 5, NOW), { time: '2027-01-04T10:00:00.000Z' });
+  assert.deepEqual(parsePosition('1,234,567 ', 5), { seq: 1_234_567 });
+  for (const text of ['1,5', '1,2345', '1,000,00']) assert.throws(() => parsePosition(text, 5), /neither/, text);
 });
 
 test('a Unix time is no sequence, unless the stream has it', () => {

@@ -127,7 +127,7 @@ export class Server {
   #write(config) {
     const path = join(this.directory, 'server.conf');
     const common = `server_name: ${this.name}, listen: "127.0.0.1:-1", ports_file_dir: "%DIR%"
-      websocket { listen: "127.0.0.1:-1", no_tls: true, same_origin: true, handshake_timeout: 180, console: true
+      websocket { listen: "127.0.0.1:-1", no_tls: ${!this.websocket.includes('tls')}, same_origin: true, handshake_timeout: 180, console: true
         ${this.websocket} }`;
     writeFileSync(path, `${common}\n${config}\n`.replaceAll('%DIR%', this.directory));
     return path;

@@ -8,6 +8,7 @@ import {
   accessibilityFaults,
   act,
   button,
+  fact,
   figure,
   go,
   launch,
@@ -66,9 +67,6 @@ async function lookUp(page, label, text) {
   await page.getByLabel(label).fill(text);
   await button(page, 'Look up').click();
 }
-
-/** @type {(page: Page, label: string) => Promise<string>} */
-const fact = (page, label) => page.locator(`dt:text-is("${label}") + dd`).innerText();
 
 scenario('jobs that a rule holds back are told from those that need a worker', async (page) => {
   await create('RULED', ['acme', 'acme', 'acme', MARKUP, MARKUP], { key_rules: 'acme running=1; idle weight=2' });
