@@ -112,6 +112,7 @@ nav:
           - durability.md
           - benchmarks.md
           - Permissions by path: reference/permissions.md
+          - Verified publisher: reference/verified-publisher.md
           - reference/direct-gets.md
           - reference/backup.md
           - reference/commands.md

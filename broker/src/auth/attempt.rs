@@ -1,10 +1,11 @@
 //! The input and the outcomes of authentication.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use config::options::ConnectionType;
 use protocol::error::{self, CloseReason};
+use protocol::stamp::Login;
 use routing::permission::{Permissions, Responses};
 
 use crate::bus::credentials::UserJwt;
@@ -150,6 +151,9 @@ pub struct Grant {
     /// Unix time in seconds.
     pub(super) expires: Option<i64>,
     pub(super) jwt: Option<Arc<UserJwt>>,
+    pub(super) login: Login,
+    /// The `sub` claim of an OIDC token.
+    pub(super) token_subject: Option<Arc<str>>,
 }
 
 impl Grant {
@@ -164,6 +168,8 @@ impl Grant {
             proxy: None,
             expires: None,
             jwt: None,
+            login: Login::None,
+            token_subject: None,
         }
     }
 
@@ -194,6 +200,9 @@ impl Grant {
             proxy: self.proxy,
             expires: self.expires,
             jwt: self.jwt,
+            login: self.login,
+            token_subject: self.token_subject,
+            stamp: OnceLock::new(),
         }
     }
 }

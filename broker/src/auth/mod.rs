@@ -34,6 +34,7 @@ pub use expiry::Expiry;
 use password::Occasion;
 pub use password::Password;
 pub use permissions::lower_rules;
+use protocol::stamp::Login;
 pub use renew::Renewal;
 use users::Users;
 
@@ -185,6 +186,7 @@ impl Authenticator {
             if !callout.is_enabled() || callout.auth_users.contains(&login.claims.subject) {
                 if self.options.trust.default_sentinel.as_ref() == Some(login.token) {
                     refuse_foreign_page(attempt)?;
+                    return Ok(Grant { login: Login::None, ..login.grant });
                 }
                 return Ok(login.grant);
             }
@@ -226,7 +228,8 @@ impl Authenticator {
                 "no user matches subject {subject:?} of issuer {issuer:?}"
             )));
         };
-        Ok(Grant { expires: Some(identity.expires), ..grant.clone() })
+        let token_subject = Some(identity.subject.into());
+        Ok(Grant { expires: Some(identity.expires), login: Login::Oidc, token_subject, ..grant.clone() })
     }
 }
 

@@ -150,6 +150,7 @@ impl Grant {
             user: old.user.clone(),
             proxy: old.proxy.clone(),
             expires: old.expires,
+            login: old.login,
             ..self.into_binding()
         };
         if limit(&new) == limit(old) {

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use jwt::{AccountClaims, UserAccess, UserClaims};
+use protocol::stamp::Login;
 
 use super::attempt::{Attempt, Grant, Refusal};
 use super::{permissions, restrictions};
@@ -71,6 +72,7 @@ impl TrustedUser<'_> {
             connection_types: restrictions::connection_types(access),
             proxy_required: access.proxy_required,
             jwt: Some(Arc::new(jwt)),
+            login: if self.is_from_callout { Login::Callout } else { Login::Jwt },
             ..Grant::new(Arc::clone(&self.account))
         }
     }

@@ -5,6 +5,7 @@
 
 use config::options::{ConnectionType, Credentials, OidcIdentity, Options, Tls, User};
 use hashbrown::HashMap;
+use protocol::stamp::Login;
 
 use super::attempt::{Attempt, Grant, Refusal};
 use super::leafnode::is_leafnode;
@@ -38,6 +39,8 @@ pub(super) struct Claim<'a> {
     pub(super) entry: &'a Entry,
     /// True for a mapped certificate, `no_auth_user` and an open server, which need no further proof.
     pub(super) is_proven: bool,
+    /// Whether a certificate has selected it.
+    has_certificate: bool,
 }
 
 /// The settings that differ between the kinds of connection.
@@ -148,19 +151,21 @@ impl Users {
         let (listener, credentials) = (self.listener(attempt.connection_type), &attempt.credentials);
         let no_auth_user = listener.no_auth_user.as_deref();
         let default = no_auth_user.filter(|_| credentials.is_anonymous());
-        let proven = |entry| Claim { entry, is_proven: true };
-        let unproven = |entry| Claim { entry, is_proven: false };
+        let proven = |entry| Claim { entry, is_proven: true, has_certificate: false };
+        let unproven = |entry| Claim { entry, is_proven: false, has_certificate: false };
         if let Some(nkey) = credentials.nkey.as_deref().filter(|_| !self.by_nkey.is_empty()) {
             return self
                 .by_nkey
                 .get(nkey)
-                .map(|entry| Claim { entry, is_proven: no_auth_user == Some(nkey) });
+                .map(|entry| Claim { is_proven: no_auth_user == Some(nkey), ..unproven(entry) });
         }
         if let Some(entry) = default.and_then(|name| self.by_nkey.get(name)) {
             return Some(proven(entry));
         }
         if listener.maps_certificates {
-            return self.map_certificate(listener, attempt).map(proven);
+            return self
+                .map_certificate(listener, attempt)
+                .map(|entry| Claim { has_certificate: true, ..proven(entry) });
         }
         let named = credentials.user.as_deref().and_then(|name| self.named(listener, name));
         let by_token = || listener.token.as_ref().filter(|_| credentials.token.is_some());
@@ -168,7 +173,7 @@ impl Users {
         match named {
             // A certificate-mapped user without a password can be claimed by name only if it is `no_auth_user`.
             Some(entry @ Entry { proof: Proof::Implicit, .. }) => {
-                Some(Claim { entry, is_proven: no_auth_user == credentials.user.as_deref() })
+                Some(Claim { is_proven: no_auth_user == credentials.user.as_deref(), ..unproven(entry) })
             }
             _ => named.or_else(by_token).map(unproven).or_else(|| implied().map(proven)),
         }
@@ -287,7 +292,7 @@ impl Claim<'_> {
                 Proof::Implicit => false,
             };
         if is_proven {
-            return Ok(grant.clone());
+            return Ok(Grant { login: self.login(), ..grant.clone() });
         }
         Err(Refusal::Credentials(match self.entry.proof {
             Proof::Password(_) => "wrong password",
@@ -295,6 +300,18 @@ impl Claim<'_> {
             Proof::Signature => "wrong nkey signature",
             Proof::Implicit => "the user must log in with its certificate",
         }))
+    }
+
+    /// The proof that [`Self::verify`] relies on.
+    fn login(self) -> Login {
+        match &self.entry.proof {
+            _ if self.has_certificate => Login::Tls,
+            _ if self.is_proven => Login::None,
+            Proof::Password(own) if !own.secret.is_empty() => Login::Password,
+            Proof::Token(_) => Login::Token,
+            Proof::Signature => Login::Nkey,
+            Proof::Password(_) | Proof::Implicit => Login::None,
+        }
     }
 
     /// Fills in the name of a user that needs no proof. A client without credentials also gets its password.

@@ -14,6 +14,7 @@ mod traces;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+pub use exporters::Exporter;
 use hashbrown::HashMap;
 use held_queue::HeldQueue;
 pub use holds::{HOLD_MAX, HOLD_POLL, Hold};

@@ -2,6 +2,7 @@
 
 mod held;
 mod restricted;
+mod stamped;
 mod throttled;
 mod traced;
 
@@ -14,7 +15,7 @@ use config::options::{ConnectionType, Options};
 use protocol::client::{Limits, Op, Publish, encode};
 use protocol::error::{self, CloseReason};
 use protocol::info::{ConnectOptions, Info};
-use routing::account::{Mapped, Mappings};
+use routing::account::{Mapped, Mappings, Stamps};
 
 use routing::session::client::{ConnectError, Denied, PublishGuard, Settings, SubscribeError, Subscribed};
 
@@ -56,6 +57,9 @@ pub(super) struct Session {
     binding_epoch: u32,
     /// Mappings of the account, if it has any.
     mappings: Option<Arc<Mappings>>,
+    stamps: Option<Arc<Stamps>>,
+    /// Whether there are mappings or stamps, so that other accounts need one test for both.
+    rewrites: bool,
     /// Publish rate limits, if any apply.
     throttle: Option<Box<crate::bus::rate_limit::Throttle>>,
     /// Messages received in the current read.
@@ -105,6 +109,8 @@ impl Session {
             binding: None,
             binding_epoch: 0,
             mappings: None,
+            stamps: None,
+            rewrites: false,
             throttle: None,
             received: Volume::default(),
             deadline: now + wait,
@@ -321,6 +327,8 @@ impl Session {
         self.guard.rebind(aliases.unwrap_or_default());
         self.update_throttle();
         self.mappings = self.binding.as_ref().and_then(|binding| binding.account.mappings());
+        self.stamps = self.binding.as_ref().and_then(|binding| binding.account.stamps());
+        self.rewrites = self.mappings.is_some() || self.stamps.is_some();
         let server_max = self.service.bus.options().limits.max_payload as usize;
         let own_max = self.binding.as_ref().and_then(|binding| binding.payload_max());
         self.limits.payload_max = Some(own_max.map_or(server_max, |max| max.min(server_max)));
@@ -335,19 +343,22 @@ impl Session {
             self.client.out.append(&encode::err(error::INVALID_PUBLISH_SUBJECT));
             self.publisher.mark_dirty(&self.client.out);
         }
+        if self.rewrites {
+            return self.publish_rewritten(publish);
+        }
         if publish.header_len > 0 && self.may_request_trace(publish) {
             return self.publish_traced(publish);
         }
-        if self.mappings.is_some() { self.publish_mapped(publish) } else { self.send(publish) }
+        self.send(publish)
     }
 
     /// The account maps subjects: what is done with the message is done under the new one.
     #[cold]
     fn publish_mapped(&mut self, publish: &Publish<'_>) -> Flow {
-        let Some(mappings) = &self.mappings else { return self.send(publish) };
+        let Some(mappings) = &self.mappings else { return self.send_stamped(publish) };
         match mappings.select(publish.subject, self.publisher.random()) {
-            Mapped::Unchanged => self.send(publish),
-            Mapped::To(subject) => self.send(&Publish { subject: &subject, ..*publish }),
+            Mapped::Unchanged => self.send_stamped(publish),
+            Mapped::To(subject) => self.send_stamped(&Publish { subject: &subject, ..*publish }),
             // The empty subject matches no subscription.
             Mapped::Lost => self.send(&Publish { subject: b"", ..*publish }),
         }

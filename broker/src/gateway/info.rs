@@ -67,6 +67,7 @@ pub(super) fn own(running: &Running) -> Vec<u8> {
         // A server without JetStream still belongs to its cluster's domain.
         domain: bus.options().jetstream.domain.clone().unwrap_or_default(),
         myelin_frames: Some(FRAME_VERSIONS),
+        myelin_stamps: true,
         auth_required: !options.authorization.username.is_empty(),
         tls_required: options.tls.is_some(),
         tls_verify: options.tls.is_some(),

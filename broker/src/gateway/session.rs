@@ -160,6 +160,7 @@ fn describe(
         headers: info.headers,
         traces: info.headers && info.proto >= TRACING_PROTO,
         speaks_frames: peer.speaks_frames,
+        keeps_stamps: info.myelin_stamps,
         tls: peer.tls,
         ..Agreement::single(peer.server_id.clone(), peer.name.clone())
     };

@@ -174,7 +174,8 @@ mod tests {
         assert!(!settings(&options, "B").is_silent);
         options.accounts[1].imports.push(config::options::Import {
             allow_trace: false,
-            kind: ImportKind::Service { share: false },
+            share: false,
+            kind: ImportKind::Service,
             account: "A".to_owned(),
             subject: "$JS.API.STREAM.INFO.S".to_owned(),
             local: "$JS.API.STREAM.INFO.S".to_owned(),

@@ -280,6 +280,7 @@ impl Incoming {
             permissions: end.accepted(binding.permissions.as_deref(), &connect),
             role: if connect.is_hub { Role::Spoke } else { Role::Hub },
             is_isolated: options.leafnodes.isolate || connect.isolate,
+            trusts_stamps: false,
             peer: Peer {
                 id: connect.server_id,
                 name: connect.name,

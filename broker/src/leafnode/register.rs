@@ -38,6 +38,7 @@ pub(super) struct Agreed {
     pub(super) binding: Binding,
     pub(super) role: Role,
     pub(super) is_isolated: bool,
+    pub(super) trusts_stamps: bool,
     pub(super) permissions: Option<Arc<LeafPermissions>>,
     pub(super) compression: Compression,
     pub(super) opener: Opener,
@@ -118,9 +119,14 @@ pub(super) fn register(
 }
 
 fn build(bus: &Bus, handshake: &Handshake, agreed: Agreed) -> Leaf {
-    let Agreed { peer, binding, role, is_isolated, permissions, compression, opener, tls } = agreed;
+    let Agreed { peer, binding, role, is_isolated, trusts_stamps, permissions, compression, opener, tls } =
+        agreed;
     let account = Arc::clone(&binding.account);
-    let leafnode = Leafnode::new(Arc::clone(&account), role, &peer.cluster, is_isolated);
+    let mut leafnode = Leafnode::new(Arc::clone(&account), role, &peer.cluster, is_isolated);
+    leafnode.stamp_name = match &opener {
+        Opener::Peer { .. } => binding.verified_names().0.into(),
+        Opener::Remote(address) => address.clone(),
+    };
     leafnode.set_permissions(permissions);
     leafnode.set_remote_account(&peer.account);
     if let Some(user) = &binding.user {
@@ -135,6 +141,7 @@ fn build(bus: &Bus, handshake: &Handshake, agreed: Agreed) -> Leaf {
     let mut agreement = Agreement::single(peer.id, peer.name);
     agreement.headers = peer.headers && !bus.options().listen.no_header_support;
     agreement.traces = agreement.headers && peer.protocol >= TRACING_PROTO;
+    agreement.keeps_stamps = trusts_stamps;
     agreement.tls = tls.is_some();
     let mut link = Link::new(handshake.id, handshake.peer, Arc::clone(&handshake.out), agreement)
         .with_kind(Kind::Leafnode(leafnode));

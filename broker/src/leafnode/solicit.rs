@@ -2,13 +2,14 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use config::options::{Compression, HandshakeFirst, HttpProxy, LeafUrl};
 use protocol::client::encode;
 use protocol::error::{self, CloseReason};
 use protocol::info::{Info, LeafConnect};
+use protocol::stamp::Login;
 use protocol::websocket::client::Offer;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::time::{Instant, timeout};
@@ -255,6 +256,7 @@ impl Outgoing<'_> {
             ),
             role: if remote.hub { Role::Hub } else { Role::Spoke },
             is_isolated: options.leafnodes.isolate || remote.isolate,
+            trusts_stamps: remote.trust_stamps,
             peer: Peer {
                 name: if info.server_name.is_empty() { info.server_id.clone() } else { info.server_name },
                 id: info.server_id,
@@ -272,6 +274,9 @@ impl Outgoing<'_> {
                 proxy: None,
                 expires: None,
                 jwt: None,
+                login: Login::None,
+                token_subject: None,
+                stamp: OnceLock::new(),
             },
             compression: level,
             opener: Opener::Remote(remote.urls[0].address.authority().into()),

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use api::event::{DataStats, MsgBytes};
 use api::monitor::{
-    AccountDetail, AccountStat, Accountz, AccountzOptions, Accstatz, AccstatzOptions, ClaimIssue,
-    SublistStats,
+    AccountDetail, AccountStamp, AccountStat, Accountz, AccountzOptions, Accstatz, AccstatzOptions,
+    ClaimIssue, SublistStats,
 };
 use routing::account::Traffic;
 
@@ -53,6 +53,12 @@ pub fn detail(reporter: &Reporter, name: &str) -> Result<AccountDetail, PageErro
         client_connections: i64::from(account.connections()),
         subscriptions: count(account.interest.len()),
         mappings: links::mappings(&spec.mappings),
+        stamp: spec.stamp.clone().map(|stamp| AccountStamp {
+            subjects: stamp.subjects,
+            trusted_leafnodes: stamp.trusted_leafnodes,
+            trusted_routes: stamp.trusted_routes,
+            trusted_gateways: stamp.trusted_gateways,
+        }),
         exports: links::exports(&spec),
         imports: links::imports(&spec.imports, |index| errors.contains_key(&index)),
         name_tag: account.name_tag(),

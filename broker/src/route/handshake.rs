@@ -184,6 +184,7 @@ impl Handshake {
             marks_leafnodes: info.ln,
             speaks_frames,
             names_workers: info.myelin_workers,
+            keeps_stamps: info.myelin_stamps,
             tls: self.wire.out.is_tls(),
         };
         let mut route = Link::new(self.wire.id, self.wire.peer, Arc::clone(&self.wire.out), agreement);

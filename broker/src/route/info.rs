@@ -32,6 +32,7 @@ pub(super) fn for_route(service: &RouteService, slot: &Slot) -> Info {
         domain: template.domain,
         myelin_frames: Some(FRAME_VERSIONS),
         myelin_workers: true,
+        myelin_stamps: true,
         myelin_cluster_id: routes.cluster_id(),
         cluster: name.name,
         cluster_dynamic: name.dynamic,

@@ -79,6 +79,7 @@ pub fn diff(old: &Options, new: &Options) -> Vec<Change> {
         authorization: authorization(),
         accounts: compare_block("accounts", "Accounts"),
         mappings: compare_block("mappings", "Mappings"),
+        stamp: compare_block("stamp", "Stamp"),
         no_auth_user: no_auth_user(new),
         system_account: system_account(),
         no_system_account: compare("no_system_account", "NoSystemAccount"),

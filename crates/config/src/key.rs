@@ -110,6 +110,8 @@ pub enum Section {
     RateLimit,
     /// `msg_trace`, as a map.
     MessageTrace,
+    /// `stamp`, as a map.
+    Stamp,
     /// `latency`, as a map.
     Latency,
     /// `ocsp`, as a map.

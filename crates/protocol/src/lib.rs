@@ -11,6 +11,7 @@ pub mod mqtt;
 pub mod peer;
 pub mod proxy;
 mod scan;
+pub mod stamp;
 pub mod websocket;
 
 pub use codec::header;

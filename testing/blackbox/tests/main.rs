@@ -32,6 +32,7 @@ mod rate_limit;
 mod reload;
 mod replication;
 mod resolver;
+mod stamps;
 mod supercluster;
 mod system;
 mod tls;

@@ -1,11 +1,11 @@
 //! Invariants of the MQTT parser and of the conversions that its output goes through.
 
-use protocol::Step;
 use protocol::mqtt::encode::{Content, Encoder, Flags};
 use protocol::mqtt::headers::{Exchange, Metadata, PROPERTIES_BYTES_MAX};
-use protocol::mqtt::properties::Properties;
+use protocol::mqtt::properties::{Properties, Value};
 use protocol::mqtt::topic::{self, Topic};
 use protocol::mqtt::{Limits, Packet, Publish, Qos, Version, connect_version, parse, sparkplug};
+use protocol::{Step, stamp};
 
 /// No prefix of a packet is a packet or an error, and accepted messages survive the way to a subscriber.
 pub(crate) fn check(data: &[u8]) {
@@ -70,10 +70,11 @@ fn check_publish(publish: &Publish<'_>, version: Version) {
     if sparkplug::kind(&subject).is_none() {
         assert_eq!(read, Publish { properties: read.properties, ..*publish });
         let forwarded = metadata.properties.get();
-        if forwarded.disallowed().is_none() {
+        let is_stamp = |(_, value)| matches!(value, Value::Pair(name, _) if stamp::is_name(name.as_bytes()));
+        if forwarded.disallowed().is_none() && !forwarded.iter().any(is_stamp) {
             assert_eq!(read.properties, forwarded);
         } else {
-            // Properties with control characters are left out, and the rest keep their order.
+            // Stamps and properties with control characters are left out, and the rest keep their order.
             let mut sent = forwarded.iter();
             assert!(read.properties.iter().all(|property| sent.any(|other| other == property)));
             assert_eq!(read.properties.disallowed(), None);

@@ -8,7 +8,7 @@ use api::jetstream::limits::tier_name;
 use config::account_hash::Scope;
 use config::options::{
     Destination, Export, ExportKind, Import, ImportKind, Latency, Mapping, MessageTrace,
-    RESPONSE_THRESHOLD_DEFAULT, ResponseType, Sampling,
+    RESPONSE_THRESHOLD_DEFAULT, ResponseType, Sampling, Stamp,
 };
 use jetstream::limits::{AccountLimits, TierLimits};
 use jwt::{AccountClaims, ActivationClaims, ExportType, WeightedMapping};
@@ -20,6 +20,9 @@ use crate::base::clock;
 
 /// The services that a system account exports without a claim. The wildcard must name the importer.
 const SYSTEM_EXPORTS: [&str; 2] = ["$SYS.REQ.ACCOUNT.*.CONNZ", "$SYS.REQ.ACCOUNT.*.STATZ"];
+
+/// The start of the tags that stand for a `stamp` block.
+const STAMP_TAG: &str = "myelin.dev/stamp";
 
 impl AccountSpec {
     /// The spec of claims that passed validation. Mappings that fail [`check_mappings`] are left out.
@@ -44,6 +47,7 @@ impl AccountSpec {
                 destination: trace.dest.clone(),
                 sampling: percent(trace.sampling),
             }),
+            stamp: stamp(&claims.subject, &account.tags),
             ..Self::with_exports(account.exports.iter().map(|own| export(&claims.subject, own)).collect())
         };
         let activation = |import: &jwt::Import| ActivationClaims::decode(&import.token).ok().map(Box::new);
@@ -151,14 +155,52 @@ fn import(account: &str, import: &jwt::Import) -> Import {
     let scope = Scope::import(account, &import.account);
     Import {
         kind: match import.kind {
-            ExportType::Service => ImportKind::Service { share: import.share },
+            ExportType::Service => ImportKind::Service,
             ExportType::Stream | ExportType::Missing => ImportKind::Stream,
         },
         account: import.account.clone(),
         subject: expand(account, scope, import.remote()),
         local: expand(account, scope, &import.local()),
         allow_trace: import.allow_trace,
+        share: import.share,
     }
+}
+
+/// Reads the account's tags. Tools write tags in lower case, so values are percent-decoded, and keys are restored.
+/// An invalid tag still makes the account remove forged stamps.
+fn stamp(account: &str, tags: &[String]) -> Option<Stamp> {
+    let mut stamp = None::<Stamp>;
+    for (tag, rest) in tags.iter().filter_map(|tag| Some((tag, tag.strip_prefix(STAMP_TAG)?))) {
+        if let Err(error) = add_stamp_tag(stamp.get_or_insert_default(), rest) {
+            tracing::warn!("Account {account}: ignoring tag {tag:?}: {error}");
+        }
+    }
+    stamp
+}
+
+fn add_stamp_tag(stamp: &mut Stamp, rest: &str) -> Result<(), String> {
+    let (kind, value) = rest.split_once(':').unwrap_or((rest, ""));
+    let mut value = percent_encoding::percent_decode_str(value).decode_utf8_lossy().into_owned();
+    let list = match kind {
+        "" => Stamp::check_subject(&value).map(|()| &mut stamp.subjects)?,
+        "-trusted-leafnode" => {
+            if nkeys::KeyPair::from_public_key(&value.to_ascii_uppercase()).is_ok() {
+                value.make_ascii_uppercase();
+            }
+            &mut stamp.trusted_leafnodes
+        }
+        "-trusted-route" => &mut stamp.trusted_routes,
+        "-trusted-gateway" => &mut stamp.trusted_gateways,
+        _ => return Err(format!("write {STAMP_TAG}:<subject> or {STAMP_TAG}-trusted-leafnode:<user>")),
+    };
+    if value.is_empty() {
+        return Err("it has no name after the colon".to_owned());
+    }
+    if list.len() >= Stamp::ENTRIES_MAX {
+        return Err(format!("the limit is {} such tags, so use wildcards", Stamp::ENTRIES_MAX));
+    }
+    list.push(value);
+    Ok(())
 }
 
 /// A sampling rate, in which 0 means all.

@@ -274,7 +274,8 @@ impl Active {
         }
         let ExportKind::Service { response, threshold } = terms.kind else {
             let stream = StreamImport::new((importer, exporter), subject, local, Sink::Import).ok()?;
-            return Some(Self::Stream(Arc::new(stream.with_allow_trace(terms.import.allow_trace))));
+            let stream = stream.with_allow_trace(terms.import.allow_trace).with_share(terms.import.share);
+            return Some(Self::Stream(Arc::new(stream)));
         };
         let subscribe = |local: &[u8]| {
             let request = Request {
@@ -285,7 +286,7 @@ impl Active {
                 export: terms.export,
                 response: if response == ResponseType::Singleton { Response::Single } else { Response::Many },
                 threshold,
-                share: terms.import.kind == ImportKind::Service { share: true },
+                share: terms.import.share,
             };
             let service = ServiceImport::new(&request, Sink::Import, rand::random()).ok()?;
             let service =

@@ -21,7 +21,7 @@ use config::options::{GLOBAL_ACCOUNT, Options};
 pub use imports::ImportError;
 use imports::Imports;
 use parking_lot::{Mutex, RwLock};
-use routing::account::Limits;
+use routing::account::{Limits, Stamps};
 use routing::interest::{Announce, Audience};
 pub use spec::{AccountJwt, AccountSpec};
 
@@ -238,6 +238,8 @@ impl Registry {
             return None;
         }
         let account = Arc::new(Account::new(name, false, Limits::default()));
+        // Its JWT may turn out to have stamps, and other servers trust those that this one passes on meanwhile.
+        account.set_stamps(self.loader.get().map(|_| Stamps::new(&[])));
         dormant.insert(name.into(), Arc::clone(&account));
         drop((accounts, dormant));
         self.attach_listeners(&account);

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use config::options::{
     Account as AccountOptions, Export, GLOBAL_ACCOUNT, Import, ImportKind, JetStreamAccountLimits, Mapping,
-    MessageTrace, Options,
+    MessageTrace, Options, Stamp,
 };
 use jetstream::limits::{AccountLimits, TierLimits};
 use jwt::{AccountClaims, ActivationClaims};
-use routing::account::{Limits, Mappings};
+use routing::account::{Limits, Mappings, Names, Stamps};
 use subject::Patterns;
 
 use super::Changes;
@@ -54,6 +54,8 @@ pub struct AccountSpec {
     pub mappings: Box<[Mapping]>,
     /// The destination of `traceparent` traces.
     pub trace: Option<MessageTrace>,
+    /// The subjects whose messages name their publisher.
+    pub stamp: Option<Stamp>,
     /// The JWT of a resolved account.
     pub jwt: Option<Box<AccountJwt>>,
     /// The subjects of `exports`, for searching.
@@ -73,6 +75,7 @@ impl AccountSpec {
             imports: account.imports.as_slice().into(),
             mappings: account.mappings.as_slice().into(),
             trace: account.trace.clone(),
+            stamp: account.stamp.clone(),
             ..Self::with_exports(account.exports.as_slice().into())
         }
     }
@@ -109,6 +112,7 @@ impl AccountSpec {
         account.set_limits(self.limits);
         account.set_name_tag(self.jwt.as_ref().map_or("", |jwt| &jwt.claims.name));
         account.trace.set(self.trace.as_ref().map(message_trace::lower));
+        account.set_stamps(self.stamp.as_ref().map(stamps));
         let mappings =
             Mappings::new(self.mappings.iter().chain(added).map(|mapping| destinations(mapping, cluster)));
         assert!(mappings.is_ok(), "{mappings:?} in an account that was accepted");
@@ -124,6 +128,7 @@ pub(super) fn from_options(options: &Options, system: Option<&str>) -> Changes {
     let global = AccountSpec {
         jetstream: is_alone.then(AccountLimits::default),
         mappings: options.mappings.as_slice().into(),
+        stamp: options.stamp.clone(),
         ..AccountSpec::default()
     };
     let built_in =
@@ -148,6 +153,14 @@ pub(super) fn destinations<'a>(
         destinations = of(None);
     }
     (mapping.source.as_bytes(), destinations)
+}
+
+fn stamps(stamp: &Stamp) -> Stamps {
+    let mut stamps = Stamps::new(&stamp.subjects);
+    stamps.leafnodes = Names(stamp.trusted_leafnodes.clone());
+    stamps.routes = Names(stamp.trusted_routes.clone());
+    stamps.gateways = Names(stamp.trusted_gateways.clone());
+    stamps
 }
 
 fn tier(configured: &JetStreamAccountLimits) -> TierLimits {

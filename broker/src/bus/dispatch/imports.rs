@@ -23,7 +23,7 @@ use crate::bus::message_trace::{self, Trace};
 use crate::bus::routed_replies::INTERNAL;
 use crate::bus::{
     Account, Confined, Import, Link, Message, Origin, Sink, Subscription, mqtt_marks, request_info,
-    requester, rights,
+    requester, rights, stamp,
 };
 
 /// A service of another account, as this server holds it.
@@ -59,6 +59,8 @@ struct Hop<'a> {
     export: u64,
     /// Whether the first import of the chain shares client details.
     share: bool,
+    /// Whether all its imports do.
+    all_share: bool,
     /// Client info passed to the previous service.
     info: Option<&'a ClientInfo>,
     /// The reply subject of the client that `info` describes.
@@ -127,11 +129,10 @@ impl<'c, 'd> Crossing<'c, 'd> {
         }
         let (Some(importer), Some(exporter)) = (service.importer(), service.exporter()) else { return false };
         let mut random = Random::new(rand::random());
-        let (message, routed_by, bus) = (self.dispatch.message, self.dispatch.routed_by, self.dispatch.bus);
+        let (message, routed_by) = (self.dispatch.message, self.dispatch.routed_by);
         let Some(subject) = service.target(&exporter, routed_by, &mut random) else { return false };
-        let is_from_server = message.reply.is_some_and(server_reply::matches);
         // The API may be on a server that does not know the mark.
-        if is_from_server && is_for_jetstream_api(&subject) {
+        if message.reply.is_some_and(server_reply::matches) && is_for_jetstream_api(&subject) {
             return false;
         }
         let verdict = needs_guard(&subject, &message)
@@ -139,20 +140,49 @@ impl<'c, 'd> Crossing<'c, 'd> {
         let Some(message) = verdict.as_ref().unwrap_or(&Confined::Unchanged).admit(message) else {
             return true;
         };
+        let sender = self.sender(service, &importer);
+        let shown = Message { subject: shown_subject(self.dispatch, &subject), ..message };
+        let stamped = stamp::from_importer((&importer, &exporter), sender, &shown, &subject);
+        let Some(message) = stamped.admit(message) else { return false };
+        self.forward_request(service, (&importer, &exporter), (&subject, message), random)
+    }
+
+    fn all_share(&self, service: &ServiceImport) -> bool {
+        service.share && self.via.is_none_or(|hop| hop.all_share)
+    }
+
+    fn sender<'s>(&'s self, service: &ServiceImport, importer: &'s Account) -> stamp::Sender<'s> {
+        let is_shared = self.all_share(service);
+        let first = self.via.and_then(|hop| hop.info).filter(|_| is_shared);
+        let account = first.map_or_else(|| importer.name(), |info| &info.account);
+        stamp::Sender { account, is_shared, origin: self.dispatch.origin }
+    }
+
+    /// The second half of [`Self::request`]. `subject` is the one in the exporting account.
+    #[inline(always)]
+    fn forward_request(
+        &mut self,
+        service: &ServiceImport,
+        (importer, exporter): (&Arc<Account>, &Arc<Account>),
+        (subject, message): (&[u8], Message<'_>),
+        mut random: Random,
+    ) -> bool {
+        let (routed_by, bus) = (self.dispatch.routed_by, self.dispatch.bus);
+        let is_from_server = message.reply.is_some_and(server_reply::matches);
         let first = self.via.is_none().then_some(self.dispatch.origin);
-        let confined = rights::confine_request(bus, &message, (&importer, &exporter), first);
+        let confined = rights::confine_request(bus, &message, (importer, exporter), first);
         let Some(message) = confined.admit(message) else { return false };
         if let Some(trace) = &mut self.trace {
-            trace.record_service_import(&exporter, routed_by, &subject);
+            trace.record_service_import(exporter, routed_by, subject);
         }
-        let marked = mqtt_copy::store(self.dispatch, &exporter, &subject, &message);
+        let marked = mqtt_copy::store(self.dispatch, exporter, subject, &message);
         let message = marked.as_ref().map_or(message, |(payload, header_len)| Message {
             header_len: *header_len,
             payload,
             ..message
         });
-        let (_, plan) = exporter.interest.plan(&subject);
-        let measurement = self.sample(service, (&importer, &exporter), &mut random);
+        let (_, plan) = exporter.interest.plan(subject);
+        let measurement = self.sample(service, (importer, exporter), &mut random);
         if (plan.is_empty() && measurement.is_none()) || (self.is_trace_only() && !service.allow_trace) {
             return false;
         }
@@ -161,7 +191,7 @@ impl<'c, 'd> Crossing<'c, 'd> {
         let mut opened = reply
             .filter(|reply| !reply.starts_with(ACK_PREFIX) || is_dead_letter(&message, routed_by))
             .map(|reply| {
-                exporter.responses.open(&exporter, service, (Arc::downgrade(&importer), reply), clock::now())
+                exporter.responses.open(exporter, service, (Arc::downgrade(importer), reply), clock::now())
             });
         if let Some(opened) = opened.as_mut().filter(|_| is_from_server) {
             server_reply::mark(opened);
@@ -173,21 +203,27 @@ impl<'c, 'd> Crossing<'c, 'd> {
         }
         let origin = self.dispatch.origin;
         let client_reply = self.via.and_then(|hop| hop.reply).or(message.reply);
-        let (share, info) = self.describe(service, (&importer, &exporter), &subject, client_reply);
+        let (share, info) = self.describe(service, (importer, exporter), subject, client_reply);
         let (payload, header_len) = request_info::set(&message, &info);
         let forwarded =
             Message { reply: opened.as_deref().or(reply), header_len, payload: &payload, ..message };
-        let hop =
-            Hop { export: service.export, share, info: Some(&info), reply: client_reply, previous: self.via };
-        let mut there = within(self.dispatch, &exporter, &subject, forwarded);
+        let hop = Hop {
+            export: service.export,
+            share,
+            all_share: self.all_share(service),
+            info: Some(&info),
+            reply: client_reply,
+            previous: self.via,
+        };
+        let mut there = within(self.dispatch, exporter, subject, forwarded);
         let is_delivered = match self.trace.as_deref_mut() {
             Some(trace) if service.allow_trace => {
-                deliver_traced(&mut there, &plan, &hop, trace, (service, &importer, &exporter))
+                deliver_traced(&mut there, &plan, &hop, trace, (service, importer, exporter))
             }
             trace => deliver_untraced(&mut there, (&plan, request_source(origin)), &hop, trace.is_some()),
         };
         if !is_delivered && let Some(reply) = &opened {
-            self.abandon(&exporter, reply);
+            self.abandon(exporter, reply);
         }
         is_delivered
     }
@@ -273,6 +309,9 @@ impl<'c, 'd> Crossing<'c, 'd> {
             return false;
         }
         let Some(requestor) = answer.requestor.upgrade() else { return false };
+        let shown = Message { subject: shown_subject(self.dispatch, &answer.reply), ..message };
+        let stamped = stamp::from_exporter(bus, (account, &requestor), answer.share, &shown, &answer.reply);
+        let Some(message) = stamped.admit(message) else { return false };
         let confined = rights::confine_response(bus, &message);
         let Some(message) = confined.admit(message) else { return false };
         if let Some(trace) = &mut self.trace {
@@ -299,7 +338,14 @@ impl<'c, 'd> Crossing<'c, 'd> {
             server_reply::mark(opened);
         }
         let forwarded = Message { reply: opened.as_deref().or(message.reply), ..message };
-        let hop = Hop { export: answer.export, share: false, info: None, reply: None, previous: self.via };
+        let hop = Hop {
+            export: answer.export,
+            share: false,
+            all_share: false,
+            info: None,
+            reply: None,
+            previous: self.via,
+        };
         let mut there = within(self.dispatch, &requestor, &answer.reply, forwarded);
         let is_delivered = there.send_as_response(INTERNAL)
             || deliver_untraced(&mut there, (&plan, Source::Local), &hop, self.trace.is_some());
@@ -318,6 +364,8 @@ impl<'c, 'd> Crossing<'c, 'd> {
         let original = shadow.original();
         let message = self.dispatch.message;
         let Some(mapped) = shadow.local_subject(self.dispatch.routed_by, &original) else { return false };
+        let stamped = self.stamp_imported(shadow, &importer, &mapped);
+        let Some(message) = stamped.admit(message) else { return false };
         let marked = mqtt_copy::mark_unstored(shadow, &original.sink, &message, &mapped);
         let message = marked.as_ref().map_or(message, |(payload, header_len)| Message {
             header_len: *header_len,
@@ -346,6 +394,13 @@ impl<'c, 'd> Crossing<'c, 'd> {
         there.with_payload(&payload, header_len).local(&original)
     }
 
+    #[inline]
+    fn stamp_imported(&self, shadow: &Shadow<Sink>, importer: &Account, to: &[u8]) -> Confined {
+        let Dispatch { message, account, bus, .. } = *self.dispatch;
+        let shown = Message { subject: shown_subject(self.dispatch, to), ..message };
+        stamp::from_exporter(bus, (account, importer), shadow.shares(), &shown, to)
+    }
+
     /// Forwards a stream import's message to a leafnode of the importing account. A trace ends here, because its
     /// destination is in the exporting account.
     fn follow_to_leaf(&mut self, import: &Import, queues: &[&[u8]]) -> bool {
@@ -355,6 +410,8 @@ impl<'c, 'd> Crossing<'c, 'd> {
             trace.record_stream_export(&leaf.account, &subject);
         }
         let (Import::Shadow(shadow), message) = (import, self.dispatch.message) else { return false };
+        let stamped = self.stamp_imported(shadow, &leaf.account, &subject);
+        let Some(message) = stamped.admit(message) else { return false };
         let marked = mqtt_copy::mark_unstored(shadow, &shadow.original().sink, &message, &subject);
         let message = marked.as_ref().map_or(message, |(payload, header_len)| Message {
             header_len: *header_len,
@@ -491,6 +548,12 @@ fn deliver_traced(
     receivers > 0
 }
 
+/// The subject that a message shows in another account. A stored one keeps its own, whatever way it takes.
+#[inline]
+fn shown_subject<'a, 'd: 'a>(dispatch: &Dispatch<'d>, to: &'a [u8]) -> &'a [u8] {
+    if dispatch.routed_by == dispatch.message.subject { to } else { dispatch.message.subject }
+}
+
 /// Creates the dispatch for another account, routed by `to`.
 fn within<'b>(
     dispatch: &'b mut Dispatch<'_>,
@@ -498,11 +561,8 @@ fn within<'b>(
     to: &'b [u8],
     message: Message<'b>,
 ) -> Dispatch<'b> {
-    // A stored message is shown under the subject it was stored with, whatever way it takes.
-    let is_stored = dispatch.routed_by != dispatch.message.subject;
-    let subject = if is_stored { dispatch.message.subject } else { to };
     Dispatch {
-        message: Message { subject, ..message },
+        message: Message { subject: shown_subject(dispatch, to), ..message },
         routed_by: to,
         subject_prefix: None,
         reply_prefix: None,

@@ -16,7 +16,9 @@ use crate::bus::dispatch::api_guard::needs_guard;
 use crate::bus::dispatch::imports::Crossing;
 use crate::bus::message_trace::{self, Start, Trace};
 use crate::bus::rights::Confined;
-use crate::bus::{Account, Leafnode, Link, Message, Origin, Restricted, latency, reply_prefix, requester};
+use crate::bus::{
+    Account, Leafnode, Link, Message, Origin, Restricted, latency, reply_prefix, requester, stamp,
+};
 
 /// A subject that a leafnode may not publish to. Its message was dropped.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,6 +33,22 @@ impl Publisher {
     /// Counts a routed message and delivers it to local subscribers and downstream leafnodes.
     #[inline]
     pub fn send_from_route(&mut self, account: &Arc<Account>, link: &Link, routed: &peer::Message<'_>) {
+        if account.has_stamps() && !link.agreement.keeps_stamps {
+            return self.send_stamped_from_route(account, link, routed);
+        }
+        self.send_checked_from_route(account, link, routed);
+    }
+
+    #[cold]
+    fn send_stamped_from_route(&mut self, account: &Arc<Account>, link: &Link, routed: &peer::Message<'_>) {
+        let stamped = self.stamp(account, link, Arrival::new(routed));
+        if let Some(routed) = admit(routed, &stamped) {
+            self.send_checked_from_route(account, link, &routed);
+        }
+    }
+
+    #[inline(always)]
+    fn send_checked_from_route(&mut self, account: &Arc<Account>, link: &Link, routed: &peer::Message<'_>) {
         let from = (Origin::Route(link), Source::Route(routed.origin.unwrap_or_default()));
         let arrival = self.receive(account, routed, peer::Link::Route);
         if let Some(trace) = self.admit_from_cluster(account, from.0, arrival) {
@@ -46,9 +64,38 @@ impl Publisher {
         link: &Arc<Link>,
         received: &peer::Message<'_>,
     ) -> u32 {
+        if account.has_stamps() && !link.agreement.keeps_stamps {
+            return self.send_stamped_from_gateway(account, link, received);
+        }
+        self.send_checked_from_gateway(account, link, received)
+    }
+
+    #[cold]
+    fn send_stamped_from_gateway(
+        &mut self,
+        account: &Arc<Account>,
+        link: &Arc<Link>,
+        received: &peer::Message<'_>,
+    ) -> u32 {
+        let stamped = self.stamp(account, link, Arrival::new(received));
+        admit(received, &stamped)
+            .map_or(0, |received| self.send_checked_from_gateway(account, link, &received))
+    }
+
+    #[inline(always)]
+    fn send_checked_from_gateway(
+        &mut self,
+        account: &Arc<Account>,
+        link: &Arc<Link>,
+        received: &peer::Message<'_>,
+    ) -> u32 {
         let arrival = self.receive(account, received, peer::Link::Gateway);
         let Some(trace) = self.admit_from_cluster(account, Origin::Gateway(link), arrival) else { return 0 };
         self.enter_from_link(account, link, arrival, trace)
+    }
+
+    fn stamp(&self, account: &Account, link: &Link, arrival: Arrival<'_>) -> Confined {
+        stamp::from_link(&self.bus, (account, link), &arrival.message, arrival.routed_by)
     }
 
     /// Counts a leafnode's message, checks its permissions, applies the account's mappings, and delivers or holds it.
@@ -61,6 +108,32 @@ impl Publisher {
         let Some(leaf) = link.leafnode() else {
             unreachable!("a leafnode's message on another kind of link")
         };
+        if received.header_len > 0 && leaf.account.has_stamps() {
+            return self.send_cleaned_from_leaf((link, leaf), received);
+        }
+        self.send_checked_from_leaf((link, leaf), received)
+    }
+
+    /// Removes an untrusted leafnode's stamps before any other check, because the removal of a line changes how others
+    /// are read. Its own stamp follows the mappings.
+    #[inline(never)]
+    fn send_cleaned_from_leaf(
+        &mut self,
+        (link, leaf): (&Arc<Link>, &Leafnode),
+        received: &peer::Message<'_>,
+    ) -> Result<(), DeniedSubject> {
+        let cleaned = stamp::unless_trusted(&leaf.account, link)
+            .map_or(Confined::Unchanged, |_| stamp::cleaned(&Arrival::new(received).message));
+        admit(received, &cleaned)
+            .map_or(Ok(()), |received| self.send_checked_from_leaf((link, leaf), &received))
+    }
+
+    #[inline(always)]
+    fn send_checked_from_leaf(
+        &mut self,
+        (link, leaf): (&Arc<Link>, &Leafnode),
+        received: &peer::Message<'_>,
+    ) -> Result<(), DeniedSubject> {
         let account = &leaf.account;
         let arrival = self.receive(account, received, peer::Link::Leaf);
         if !leaf.may_receive(arrival.routed_by) {
@@ -93,6 +166,7 @@ impl Publisher {
         if subject_prefix.is_some()
             || message.header_len > 0
             || account.has_mappings()
+            || account.has_stamps()
             || needs_guard(routed_by, &message)
         {
             return self.send_from_leaf_slowly((link, leaf), arrival);
@@ -121,7 +195,7 @@ impl Publisher {
         self.send_from_leaf_slowly((link, leaf), Arrival { message, ..arrival })
     }
 
-    /// The path of a leafnode's messages that may be routed responses, traced, mapped or requests for consumers.
+    /// The path of a leafnode's messages that may be routed responses, traced, mapped, stamped or requests for consumers.
     #[inline(never)]
     fn send_from_leaf_slowly(
         &mut self,
@@ -132,7 +206,7 @@ impl Publisher {
         if arrival.subject_prefix.is_some() {
             let verdict = self.guard_leaf_dead_letters(account, origin, arrival);
             if let Some(message) = verdict.admit(arrival.message) {
-                self.enter_from_link(account, link, Arrival { message, ..arrival }, None);
+                self.enter_from_leaf(account, link, Arrival { message, ..arrival }, None);
             }
             return Ok(());
         }
@@ -159,8 +233,23 @@ impl Publisher {
         let arrival = mapped.as_deref().map_or(arrival, |subject| arrival.mapped(subject));
         let verdict = self.guard_leaf_dead_letters(account, origin, arrival);
         let Some(message) = verdict.admit(arrival.message) else { return Ok(()) };
-        self.enter_from_link(account, link, Arrival { message, ..arrival }, trace);
+        self.enter_from_leaf(account, link, Arrival { message, ..arrival }, trace);
         Ok(())
+    }
+
+    #[inline(always)]
+    fn enter_from_leaf(
+        &mut self,
+        account: &Arc<Account>,
+        link: &Arc<Link>,
+        arrival: Arrival<'_>,
+        trace: Option<Box<Trace>>,
+    ) {
+        let stamped =
+            if account.has_stamps() { self.stamp(account, link, arrival) } else { Confined::Unchanged };
+        if let Some(message) = stamped.admit(arrival.message) {
+            self.enter_from_link(account, link, Arrival { message, ..arrival }, trace);
+        }
     }
 
     fn guard_leaf_dead_letters(
@@ -330,6 +419,14 @@ impl Publisher {
         }
         self.deliver(account, (origin, Source::RoutedReply), Arrival { queues: None, ..arrival })
     }
+}
+
+/// [`Confined::admit`] for a message as it was read.
+fn admit<'a>(received: &peer::Message<'a>, verdict: &'a Confined) -> Option<peer::Message<'a>> {
+    let peer::Message { subject, reply, header_len, payload, .. } = *received;
+    let Message { header_len, payload, .. } =
+        verdict.admit(Message { subject, reply, header_len, payload })?;
+    Some(peer::Message { header_len, payload, ..*received })
 }
 
 /// A leafnode does not filter by reply subjects, and cannot tell its client of a refusal. So a message whose reply

@@ -9,6 +9,7 @@ use budget::Holder;
 use config::options::Options;
 use parking_lot::Mutex;
 use protocol::error::CloseReason;
+use protocol::stamp::Login;
 use routing::domain::DomainAliases;
 use routing::permission::{Permissions, Responses};
 use routing::session::client::{Settings, Subscriptions};
@@ -37,6 +38,12 @@ pub struct Binding {
     pub expires: Option<i64>,
     /// Set if a user JWT admitted the client.
     pub jwt: Option<Arc<UserJwt>>,
+    /// How the client has proved its identity.
+    pub login: Login,
+    /// The `sub` claim of its OIDC token.
+    pub token_subject: Option<Arc<str>>,
+    /// Its [stamp](Self::stamp), from the first use on.
+    pub stamp: OnceLock<Arc<str>>,
 }
 
 impl Binding {

@@ -69,6 +69,8 @@ pub struct Agreement {
     pub speaks_frames: bool,
     /// The peer understands `WORKER`.
     pub names_workers: bool,
+    /// The peer's stamps are valid in every account: it checks them itself, or is a remote with `trust_stamps`.
+    pub keeps_stamps: bool,
     /// Whether the connection uses TLS.
     pub tls: bool,
 }
@@ -87,6 +89,7 @@ impl Agreement {
             marks_leafnodes: false,
             speaks_frames: false,
             names_workers: false,
+            keeps_stamps: false,
             tls: false,
         }
     }

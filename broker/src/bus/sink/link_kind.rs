@@ -41,6 +41,8 @@ pub enum Role {
 pub struct Leafnode {
     /// The local account.
     pub account: Arc<Account>,
+    /// Its name in stamps: the verified user, or the address of a remote. It may be empty.
+    pub stamp_name: Box<str>,
     pub(in crate::bus) origin: Arc<LeafOrigin>,
     is_isolated: bool,
     remote_account: OnceLock<Box<str>>,
@@ -59,6 +61,7 @@ impl Leafnode {
         let reach = if role == Role::Hub { Reach::Downstream } else { Reach::Upstream };
         Self {
             account,
+            stamp_name: Box::default(),
             // `Link::with_kind` fills in the connection's ID.
             origin: Arc::new(LeafOrigin::new(remote_cluster.as_bytes(), 0, reach)),
             is_isolated,

@@ -82,7 +82,8 @@ impl Session {
             trace.record_mapping(subject);
         }
         self.publisher.begin_trace(trace);
-        let flow = self.send(&Publish { subject: mapped.as_deref().unwrap_or(publish.subject), ..*publish });
+        let flow =
+            self.send_stamped(&Publish { subject: mapped.as_deref().unwrap_or(publish.subject), ..*publish });
         if !self.is_holding() {
             self.publisher.end_trace();
         }

@@ -1,5 +1,7 @@
 //! The checks of a message from the client: limits, mappings and permissions.
 
+use std::sync::Arc;
+
 use protocol::error::CloseReason;
 use protocol::mqtt::headers::{self, Metadata, PROPERTIES_BYTES_MAX};
 use protocol::mqtt::{Publish, Qos, Reason, topic};
@@ -81,6 +83,23 @@ pub(super) fn admit(
         }
     }
     Ok(check_permission(cx, subject))
+}
+
+/// Adds the client's stamp to a message that [`admit`] has judged, if the account lists its mapped subject.
+#[inline(never)]
+pub(super) fn stamp(
+    cx: &Context,
+    publish: &Publish<'_>,
+    (subject, verdict): (&[u8], Verdict),
+    metadata: &mut Metadata,
+) -> Result<Verdict, Close> {
+    let is_sent = matches!(verdict, Verdict::Permitted | Verdict::Response);
+    if !is_sent || !cx.stamps.as_ref().is_some_and(|stamps| stamps.covers(subject)) {
+        return Ok(verdict);
+    }
+    metadata.stamp = Some(Arc::clone(cx.binding.stamp()));
+    let size = metadata.live_block(publish.qos, publish.retain).len() + publish.payload.len();
+    if size > cx.settings.payload_max { refuse(cx, publish, size, 0) } else { Ok(verdict) }
 }
 
 /// Refuses an escaped topic while a server may run that would discard its messages.

@@ -8,7 +8,7 @@ use jetstream::source::short_hash;
 use protocol::mqtt::encode::{Content, Encoder, Flags};
 use protocol::mqtt::topic::{self, Topic};
 use protocol::mqtt::{Connect, Limits};
-use routing::account::Mappings;
+use routing::account::{Mappings, Stamps};
 use routing::session::client::PublishGuard;
 
 use crate::base::{Tally, Volume, clock};
@@ -39,6 +39,7 @@ pub(super) struct Context {
     pub(super) binding_epoch: u32,
     pub(super) guard: PublishGuard,
     pub(super) mappings: Option<Arc<Mappings>>,
+    pub(super) stamps: Option<Arc<Stamps>>,
     pub(super) throttle: Option<Box<Throttle>>,
     pub(super) settings: Settings,
 
@@ -112,6 +113,7 @@ impl Context {
             binding_epoch: 0,
             guard: PublishGuard::default(),
             mappings: None,
+            stamps: None,
             throttle: None,
             settings: Settings::default(),
             record,
@@ -139,6 +141,7 @@ impl Context {
         let mqtt = settings(&options);
         self.guard.rebind(self.binding.domain_aliases(&options));
         self.mappings = self.binding.account.mappings();
+        self.stamps = self.binding.account.stamps();
         self.throttle = bus.rate_limits.throttle(&self.binding, self.throttle.take().as_deref());
         self.publisher.set_drop_for_slow(options.listen.no_fast_producer_stall);
         self.settings = Settings {

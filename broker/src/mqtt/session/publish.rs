@@ -14,7 +14,7 @@ use protocol::mqtt::headers::Metadata;
 use protocol::mqtt::sparkplug::{self, Kind};
 use protocol::mqtt::{Ack, Publish, Qos, Reason, encode};
 
-use super::admission::{Verdict, admit, check_permission, metadata};
+use super::admission::{Verdict, admit, check_permission, metadata, stamp};
 use super::context::Context;
 use super::lookahead;
 use super::responses::Responses;
@@ -102,9 +102,13 @@ impl Inbound {
         scratch: &mut Vec<u8>,
     ) -> Result<(), Close> {
         let Publish { qos, retain, payload, id, .. } = *publish;
-        let metadata = &metadata(cx, publish);
-        let headers = metadata.live_block(qos, retain);
-        let verdict = admit(cx, &mut self.aliases, publish, headers.len(), scratch)?;
+        let metadata = &mut metadata(cx, publish);
+        let mut headers = metadata.live_block(qos, retain);
+        let mut verdict = admit(cx, &mut self.aliases, publish, headers.len(), scratch)?;
+        if cx.stamps.is_some() {
+            verdict = stamp(cx, publish, (scratch, verdict), metadata)?;
+            headers = metadata.live_block(qos, retain);
+        }
         let is_plain = qos == Qos::AtMostOnce && !retain && sparkplug::kind(scratch) != Some(Kind::Birth);
         if verdict == Verdict::Permitted && is_plain && !self.pipeline.holds_deliveries() {
             let (subject_len, reply) = (scratch.len(), self.responses.reply_subject(cx, metadata));
@@ -182,7 +186,7 @@ impl Inbound {
             for destination in
                 exporters::destinations(&cx.account, &mut cx.publisher, publication.subject, id)
             {
-                let copy = destination.copy(publication);
+                let copy = destination.copy(publication, (&cx.binding.account, &cx.client));
                 entry.write_in(Some(destination.exporter), Purpose::Store, copy);
             }
         }

@@ -14,7 +14,7 @@ use protocol::mqtt::{Publish, Qos, Will, topic};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::admission::{Verdict, admit, check_topic, metadata};
+use super::admission::{Verdict, admit, check_topic, metadata, stamp};
 use super::context::Context;
 use super::publish::Inbound;
 use super::state::StoredSession;
@@ -61,9 +61,10 @@ pub(super) async fn publish_will(
         inbound.publish(cx, &publish)?;
         return inbound.drain_pipeline(cx).await;
     }
-    let (metadata, mut subject) = (metadata(cx, &publish), Vec::new());
+    let (mut metadata, mut subject) = (metadata(cx, &publish), Vec::new());
     let header_len = metadata.live_block(qos, retain).len();
     let verdict = admit(cx, &mut Aliases::default(), &publish, header_len, &mut subject)?;
+    let verdict = stamp(cx, &publish, (&subject, verdict), &mut metadata)?;
     if !matches!(verdict, Verdict::Permitted | Verdict::Response) {
         return Ok(());
     }

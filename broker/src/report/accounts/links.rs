@@ -75,12 +75,13 @@ fn import(import: &Import) -> AccountImport {
         subject: import.subject.clone(),
         account: import.account.clone(),
         local_subject: with_wildcards(&import.local),
+        share: import.share,
         ..AccountImport::default()
     };
     match import.kind {
         ImportKind::Stream => AccountImport { kind: STREAM.to_owned(), ..shown },
-        ImportKind::Service { share } => {
-            AccountImport { to: shown.local_subject.clone(), kind: SERVICE.to_owned(), share, ..shown }
+        ImportKind::Service => {
+            AccountImport { to: shown.local_subject.clone(), kind: SERVICE.to_owned(), ..shown }
         }
     }
 }

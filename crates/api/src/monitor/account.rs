@@ -47,6 +47,8 @@ pub struct AccountDetail {
     pub subscriptions: u32,
     #[serde(skip_serializing_if = "is_zero")]
     pub mappings: BTreeMap<String, Vec<AccountMapping>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stamp: Option<AccountStamp>,
     #[serde(skip_serializing_if = "is_zero")]
     pub exports: Vec<AccountExport>,
     #[serde(skip_serializing_if = "is_zero")]
@@ -79,6 +81,23 @@ pub struct ClaimIssue {
     pub blocking: bool,
     /// The JWT has expired or is not valid yet.
     pub time_check: bool,
+}
+
+/// The `stamp` block of an account. A Myelin extension.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AccountStamp {
+    /// The subjects whose messages name their publisher.
+    pub subjects: Vec<String>,
+    /// The users of leafnodes whose stamps are kept.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub trusted_leafnodes: Vec<String>,
+    /// The servers whose stamps are kept although they do not check them.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub trusted_routes: Vec<String>,
+    /// The same for clusters.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub trusted_gateways: Vec<String>,
 }
 
 /// Where a mapping leads.

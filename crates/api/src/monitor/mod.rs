@@ -21,8 +21,8 @@ mod upgrade;
 pub mod varz;
 
 pub use account::{
-    AccountDetail, AccountExport, AccountImport, AccountMapping, AccountStat, Accountz, AccountzOptions,
-    Accstatz, AccstatzOptions, ClaimIssue,
+    AccountDetail, AccountExport, AccountImport, AccountMapping, AccountStamp, AccountStat, Accountz,
+    AccountzOptions, Accstatz, AccstatzOptions, ClaimIssue,
 };
 pub use connz::{ConnInfo, ConnSort, ConnState, Connz, ConnzOptions, Proxy, SubDetail, TlsPeerCert};
 pub use demand::{Demandz, DemandzOptions, SubjectDemand};

@@ -1,7 +1,9 @@
 //! `accounts`.
 
 use super::authorization::{apply_default_permissions, decode_permissions, decode_users};
-use super::{Report, described, imports, is_public_key, jetstream, rate_limit, sampling, set, shown_key};
+use super::{
+    Report, described, imports, is_public_key, jetstream, rate_limit, sampling, set, shown_key, stamp,
+};
 use crate::diagnostic::Position;
 use crate::field::Field;
 use crate::lang::{Kind, Map};
@@ -76,6 +78,7 @@ fn decode_account(name: &str, map: &Map, report: &mut Report) -> Account {
             "jetstream" => account.jetstream = jetstream::decode_account(&field, report),
             "limits" => decode_limits(&field, &mut account.limits, report),
             "msg_trace" => account.trace = sampling::message_trace(&field, report),
+            "stamp" => account.stamp = stamp::decode(&field, report),
             "nkey" => {
                 account.nkey = field.string(report);
                 if let Some(key) = account.nkey.as_ref().filter(|key| !is_public_key(key, 'A')) {

@@ -62,7 +62,7 @@ pub(super) fn imports(field: &Field<'_>, account: &str, report: &mut Report) -> 
         for subject in [&mut import.subject, &mut import.local] {
             expand(Scope::import(account, &import.account), subject, position, report);
         }
-        let is_service = |import: &Import| matches!(import.kind, ImportKind::Service { .. });
+        let is_service = |import: &Import| matches!(import.kind, ImportKind::Service);
         let twin = imports.iter().find(|other| {
             is_service(other)
                 && is_service(&import)
@@ -272,13 +272,13 @@ fn import(map: &Map, place: &Position, report: &mut Report) -> Option<Import> {
             return None;
         }
         (Some(stream), None) => (ImportKind::Stream, stream),
-        (None, Some(service)) => (ImportKind::Service { share: parts.share }, service),
+        (None, Some(service)) => (ImportKind::Service, service),
         (None, None) => {
             report.error(place, "Expected a stream or a service");
             return None;
         }
     };
-    if let (ImportKind::Service { .. }, Some(at)) = (kind, parts.allow_trace) {
+    if let (ImportKind::Service, Some(at)) = (kind, parts.allow_trace) {
         report.error(at, "Detected allow_trace directive on a non-stream");
         return None;
     }
@@ -304,7 +304,14 @@ fn import(map: &Map, place: &Position, report: &mut Report) -> Option<Import> {
         (None, Some(to)) => to,
         (None, None) => subject.clone(),
     };
-    Some(Import { kind, account, subject, local, allow_trace: parts.allow_trace.is_some() })
+    Some(Import {
+        kind,
+        account,
+        subject,
+        local,
+        allow_trace: parts.allow_trace.is_some(),
+        share: parts.share,
+    })
 }
 
 /// Account and subject that an import names.

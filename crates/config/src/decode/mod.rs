@@ -15,6 +15,7 @@ mod ocsp;
 mod oidc;
 mod rate_limit;
 mod sampling;
+mod stamp;
 mod tls;
 mod top;
 mod trust;

@@ -3,7 +3,7 @@
 use super::address::AddressParts;
 use super::{
     Report, accounts, authorization, cluster, gateway, imports, jetstream, leafnodes, mqtt, ocsp, oidc, set,
-    suggestion, tls, trust, websocket,
+    stamp, suggestion, tls, trust, websocket,
 };
 use crate::declaration::Declared;
 use crate::diagnostic::Position;
@@ -190,6 +190,7 @@ fn blocks(field: &Field<'_>, options: &mut Options, parts: &mut Parts, report: &
         "authorization" => set(&mut options.authorization, authorization::decode(field, report)),
         "accounts" => options.accounts = accounts::decode(field, report),
         "mappings" => options.mappings = imports::mappings(field, crate::options::GLOBAL_ACCOUNT, report),
+        "stamp" => options.stamp = stamp::decode(field, report),
         "no_auth_user" => set(&mut options.no_auth_user, field.optional_string(report)),
         "system_account" => match field.value.as_str() {
             Some(name) => options.system_account = (!name.is_empty()).then(|| name.into()),

@@ -29,6 +29,8 @@ pub struct Account {
     pub mappings: Vec<Mapping>,
     /// `msg_trace`.
     pub trace: Option<MessageTrace>,
+    /// `stamp`.
+    pub stamp: Option<Stamp>,
 }
 
 impl Account {
@@ -38,6 +40,35 @@ impl Account {
             .binary_search_by(|account| account.name.as_str().cmp(name))
             .ok()
             .map(|index| &accounts[index])
+    }
+}
+
+/// `stamp`: the subjects whose messages name their publisher, and the links whose stamps are kept.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Stamp {
+    /// `subjects`.
+    pub subjects: Vec<String>,
+    /// `trusted_leafnodes`, by user.
+    pub trusted_leafnodes: Vec<String>,
+    /// `trusted_routes`, by server.
+    pub trusted_routes: Vec<String>,
+    /// `trusted_gateways`, by cluster.
+    pub trusted_gateways: Vec<String>,
+}
+
+impl Stamp {
+    /// The most entries of each list.
+    pub const ENTRIES_MAX: usize = 256;
+
+    /// Checks an entry of `subjects`.
+    ///
+    /// # Errors
+    /// The text for the user.
+    pub fn check_subject(text: &str) -> Result<(), String> {
+        if subject::is_valid(text.as_bytes()) {
+            return Ok(());
+        }
+        Err(format!("stamp: {text:?} is not a valid subject; write one such as \"jobs.>\""))
     }
 }
 
@@ -142,6 +173,8 @@ pub struct Import {
     pub local: String,
     /// `allow_trace`: traces of imported messages continue in this account. Streams only.
     pub allow_trace: bool,
+    /// `share`: tell a service who asks, and let stamps pass.
+    pub share: bool,
 }
 
 /// What an import is.
@@ -150,10 +183,7 @@ pub enum ImportKind {
     /// Messages to subscribe to.
     Stream,
     /// Requests to send.
-    Service {
-        /// `share`: tell the service who asks.
-        share: bool,
-    },
+    Service,
 }
 
 /// An entry of `mappings`: what is published to `source` goes to one of the destinations.

@@ -205,6 +205,8 @@ pub struct LeafRemote {
     pub proxy: Option<HttpProxy>,
     /// `ignore_discovered_servers`.
     pub ignore_discovered_servers: bool,
+    /// `trust_stamps`.
+    pub trust_stamps: bool,
 }
 
 impl Default for LeafRemote {
@@ -230,6 +232,7 @@ impl Default for LeafRemote {
             disabled: false,
             proxy: None,
             ignore_discovered_servers: false,
+            trust_stamps: false,
         }
     }
 }

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 pub use accounts::{
     Account, AccountLimits, Destination, Export, ExportKind, Import, ImportKind, Latency, Mapping,
-    MessageTrace, RESPONSE_THRESHOLD_DEFAULT, ResponseType, Sampling,
+    MessageTrace, RESPONSE_THRESHOLD_DEFAULT, ResponseType, Sampling, Stamp,
 };
 pub use authorization::{
     AuthCallout, Authorization, ConnectionType, Credentials, Permissions, ResponsePermission,
@@ -117,6 +117,8 @@ pub struct Options {
     pub accounts: Vec<Account>,
     /// `mappings` of the outermost map: those of account `$G`.
     pub mappings: Vec<Mapping>,
+    /// `stamp` of the outermost map: that of account `$G`.
+    pub stamp: Option<Stamp>,
     /// `no_auth_user`.
     pub no_auth_user: Option<String>,
     /// `system_account` as configured; see [`Options::system_account_name`] for the one in effect.
@@ -175,6 +177,7 @@ impl Default for Options {
             authorization: Authorization::default(),
             accounts: Vec::new(),
             mappings: Vec::new(),
+            stamp: None,
             no_auth_user: None,
             system_account: None,
             no_system_account: false,

@@ -54,6 +54,7 @@ pub(super) const KEYS: &[Key] = &[
     key(Section::LeafRemote, "disabled", &[], BLOCK, ["boolean", "false", "Do not connect."]),
     key(Section::LeafRemote, "proxy", &[], BLOCK, ["map", "", "HTTP proxy to connect through."]),
     key(Section::LeafRemote, "ignore_discovered_servers", &[], BLOCK, ["boolean", "false", "Dial only the configured URLs."]),
+    key(Section::LeafRemote, "trust_stamps", &[], BLOCK, ["boolean", "false", "Keep the stamps of the remote's messages."]),
     key(Section::LeafMigrate, "leader_migrate_delay", &[], BLOCK, ["duration", "0", "Time for which the remote must be unreachable first."]),
     key(Section::LeafProxy, "url", &[], BLOCK, ["URL", "", "`http` or `https` URL of the proxy."]),
     key(Section::LeafProxy, "username", &[], BLOCK, ["string", "", "User for basic authentication."]),

@@ -27,6 +27,7 @@ const SECTIONS: &[(Section, &str)] = &[
     (Section::ImportSource, "`stream` or `service` of an import"),
     (Section::Destination, "A destination of `mappings`, as a map"),
     (Section::MessageTrace, "`msg_trace` of an account, as a map"),
+    (Section::Stamp, "`stamp`, as a map"),
     (Section::AccountJetStream, "`jetstream` of an account, as a map"),
     (Section::JetStream, "`jetstream` as a map"),
     (Section::JetStreamLimits, "`limits` of `jetstream`"),

@@ -170,6 +170,9 @@ pub struct Info {
     /// The server understands `WORKER`. A Myelin extension, sent on routes only.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub myelin_workers: bool,
+    /// The server checks the [stamps](crate::stamp) of its messages. A Myelin extension, sent on routes and gateways.
+    #[serde(skip_serializing_if = "is_false")]
+    pub myelin_stamps: bool,
     /// The id of the server's JetStream cluster. A Myelin extension, sent on routes only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub myelin_cluster_id: Option<u64>,

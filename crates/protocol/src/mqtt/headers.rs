@@ -2,8 +2,10 @@
 //!
 //! Any NATS client can write these headers, so they are validated whenever they are read.
 //! A user property does not become a header if servers, streams or client libraries act on its name.
+//! A client gets a user property with the name of the [`stamp`] only from that header.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -12,6 +14,7 @@ use codec::header;
 use super::fields::{self, Qos};
 use super::properties::{self, Forwarded, Id, Value};
 use super::topic::{self, Topic};
+use crate::stamp;
 
 /// The most bytes of properties that a message may have.
 pub const PROPERTIES_BYTES_MAX: usize = 32 * 1024;
@@ -85,6 +88,8 @@ pub struct Metadata {
     pub expires: Option<u64>,
     /// The name of the publisher's session, or empty.
     pub sender: String,
+    /// The server's stamp.
+    pub stamp: Option<Arc<str>>,
 }
 
 impl Metadata {
@@ -96,6 +101,7 @@ impl Metadata {
             properties: forwarded(block).unwrap_or_default(),
             expires: expires(block),
             sender: String::from_utf8_lossy(sender.unwrap_or_default()).into_owned(),
+            stamp: stamp::find(block).map(Arc::from),
         }
     }
 
@@ -109,7 +115,10 @@ impl Metadata {
     /// Whether it needs no header.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.properties.get().is_empty() && self.expires.is_none() && self.sender.is_empty()
+        self.properties.get().is_empty()
+            && self.expires.is_none()
+            && self.sender.is_empty()
+            && self.stamp.is_none()
     }
 
     /// A header block with `first` and the metadata. Headers with an empty value are left out.
@@ -149,6 +158,9 @@ impl Metadata {
                 block.extend_from_slice(part);
             }
         };
+        if let Some(text) = &self.stamp {
+            put(stamp::NAME, &[b" ", text.as_bytes()].concat());
+        }
         first
             .iter()
             .chain(&own)
@@ -171,6 +183,7 @@ fn may_be_header(name: &str, value: &str) -> bool {
         && name.bytes().all(is_token)
         && !value.contains(char::is_control)
         && !RESERVED_PREFIXES.iter().any(|prefix| has_prefix(name, prefix))
+        && !stamp::is_name(name.as_bytes())
         && !RESERVED_NAMES.iter().any(|reserved| name.eq_ignore_ascii_case(reserved))
 }
 
@@ -220,8 +233,12 @@ pub(super) fn put_properties(out: &mut Vec<u8>, block: &[u8], exchange: Exchange
         Exchange::None | Exchange::Response(_) => None,
     };
     let is_response = matches!(exchange, Exchange::Response(_));
+    if let Some(text) = stamp::find(block).filter(|text| text.len() <= PROPERTIES_BYTES_MAX) {
+        properties::put(out, Id::User, Value::Pair(stamp::NAME, text));
+    }
     for (id, value) in properties.iter() {
         match (id, value) {
+            (Id::User, Value::Pair(name, _)) if stamp::is_name(name.as_bytes()) => {}
             (Id::MessageExpiry, Value::Number(seconds)) => {
                 let left = expires(block).map(|at| at.saturating_sub(now()).div_ceil(1000));
                 let left = left.and_then(|left| u32::try_from(left).ok()).unwrap_or(seconds);
@@ -249,6 +266,7 @@ fn put_user_properties(out: &mut Vec<u8>, block: &[u8]) {
     for (name, value) in header::fields(block) {
         if let (Some(name), Some(value)) = (fields::string(name), fields::string(value))
             && !has_prefix(name, "Nmqtt-")
+            && !stamp::is_name(name.as_bytes())
             && properties::disallowed(Id::User, Value::Pair(name, value)).is_none()
             && out.len() + "&0000".len() + name.len() + value.len() <= PROPERTIES_BYTES_MAX
         {

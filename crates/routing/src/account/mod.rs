@@ -3,12 +3,14 @@
 pub mod imports;
 pub mod interest;
 mod mappings;
+mod stamps;
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 pub use mappings::{Mapped, Mappings};
 use parking_lot::RwLock;
+pub use stamps::{Names, Stamps};
 
 use self::imports::{Responses, StreamImport};
 use self::interest::{Interest, LOOP_PREFIX};
@@ -96,6 +98,8 @@ pub struct Account<S> {
     loop_subject: OnceLock<Box<[u8]>>,
     mappings: RwLock<Option<Arc<Mappings>>>,
     has_mappings: AtomicBool,
+    stamps: RwLock<Option<Arc<Stamps>>>,
+    has_stamps: AtomicBool,
     name_tag: RwLock<Box<str>>,
 }
 
@@ -125,6 +129,8 @@ impl<S> Account<S> {
             loop_subject: OnceLock::new(),
             mappings: RwLock::default(),
             has_mappings: AtomicBool::new(false),
+            stamps: RwLock::default(),
+            has_stamps: AtomicBool::new(false),
             name_tag: RwLock::default(),
         };
         account.set_limits(limits);
@@ -200,6 +206,24 @@ impl<S> Account<S> {
         }
         self.has_mappings.store(!mappings.is_empty(), Relaxed);
         *active = (!mappings.is_empty()).then(|| Arc::new(mappings));
+    }
+
+    /// The account's stamps, or `None` if their header is an ordinary one here.
+    pub fn stamps(&self) -> Option<Arc<Stamps>> {
+        self.stamps.read().clone()
+    }
+
+    /// Whether there are any, without a lock.
+    #[inline]
+    pub fn has_stamps(&self) -> bool {
+        self.has_stamps.load(Relaxed)
+    }
+
+    /// Replaces the stamps. Clients read them when they are bound.
+    pub fn set_stamps(&self, stamps: Option<Stamps>) {
+        let mut active = self.stamps.write();
+        self.has_stamps.store(stamps.is_some(), Relaxed);
+        *active = stamps.map(Arc::new);
     }
 
     /// Adds the interest that only leafnodes are told: the loop detection subject, which ends in `unique`, and with

@@ -225,3 +225,16 @@ async fn a_fair_consumer_keeps_the_jobs_that_it_has_passed() {
     Run::online(&server, &["restore", "--backup", "second", "--stream", "$G/jobs"]).expect(0).await;
     assert_eq!(take(&mut js, 3).await, [3, 4, 5], "without the key, they still have their first attempt");
 }
+
+#[tokio::test]
+async fn restored_messages_keep_their_stamps() {
+    let Some(s3) = S3::start().await else { return };
+    let server = Builder::new(&myelin()).config(config(&s3.endpoint(), "") + "stamp: jobs").start().await;
+    let mut js = JetStream::connect(&server).await;
+    js.stream(json!({"name": "jobs", "allow_direct": true})).await;
+    js.publish("jobs", "x").await;
+    create(&server, "first").await;
+    replace(&server, &mut js, "jobs").await;
+    let message = js.request("$JS.API.DIRECT.GET.jobs", "", r#"{"seq":1}"#).await;
+    assert_eq!(crate::stamps::stamp_in(&message.headers), json!({"account": "$G", "login": "none"}));
+}

@@ -74,7 +74,7 @@ async fn route_greetings_have_the_same_fields_in_every_configuration() {
         let mut info = Client::open(ours.cluster_addr()).await.info().clone();
         info.as_object_mut()
             .unwrap()
-            .retain(|field, _| !["myelin_frames", "myelin_workers"].contains(&&**field));
+            .retain(|field, _| !["myelin_frames", "myelin_workers", "myelin_stamps"].contains(&&**field));
         let mine = comparable(&info);
         let reference = comparable(Client::open(theirs.cluster_addr()).await.info());
         assert_eq!(mine, reference, "{lines}");

@@ -115,3 +115,14 @@ async fn a_reload_keeps_logins_while_the_issuer_is_down_and_ends_those_without_a
     server.reload(&text.replace("subject: web", "subject: db")).await.unwrap();
     client.expect_fatal("Authorization Violation").await;
 }
+
+#[tokio::test]
+async fn a_stamp_names_the_user_and_the_subject_of_the_token() {
+    let key = Key::new("a");
+    let issuer = Issuer::start(&key, None).await;
+    let server = started(builder(&format!("stamp: stamped\n{}", config(&issuer.url, "")))).await;
+    let mut client =
+        Client::ready_with(&server, json!({"auth_token": key.token(&issuer.url, &json!({}))})).await;
+    let expected = json!({"account": "$G", "user": "web", "name": "web", "login": "oidc"});
+    assert_eq!(crate::stamps::own_stamp(&mut client).await, expected);
+}

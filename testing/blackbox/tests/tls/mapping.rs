@@ -91,3 +91,17 @@ async fn the_mapped_user_brings_its_permissions() {
     client.publish("other", "x").await;
     client.expect_error("Permissions Violation for Publish to \"other\"").await;
 }
+
+#[tokio::test]
+async fn a_stamp_names_the_user_of_the_certificate() {
+    if !crate::target().is_myelin() {
+        return;
+    }
+    let authority = Authority::new("ca");
+    let top = "stamp: stamped\nauthorization { users: [{user: \"CN=ann\"}] }";
+    let server = server(&authority, "verify_and_map: true", top).await;
+    let identity = authority.issue(&Names { common: "ann", ..Names::default() });
+    let mut client = super::served(&server, &authority, Some(&identity)).await;
+    let expected = json!({"account": "$G", "user": "CN=ann", "login": "tls"});
+    assert_eq!(crate::stamps::own_stamp(&mut client).await, expected);
+}

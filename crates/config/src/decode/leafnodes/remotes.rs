@@ -59,6 +59,7 @@ fn decode_key(field: &Field<'_>, remote: &mut LeafRemote, source: &dyn Source, r
         "disabled" => set(&mut remote.disabled, field.boolean(report)),
         "proxy" => remote.proxy = proxy(field, report),
         "ignore_discovered_servers" => set(&mut remote.ignore_discovered_servers, field.boolean(report)),
+        "trust_stamps" => set(&mut remote.trust_stamps, field.boolean(report)),
         name => unreachable!("remote key {name}"),
     }
 }

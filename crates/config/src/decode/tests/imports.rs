@@ -73,16 +73,30 @@ fn imports_are_decoded() {
         subject: subject.into(),
         local: local.into(),
         allow_trace: false,
+        share: false,
     };
     assert_eq!(
         options.accounts[1].imports,
         [
             import(ImportKind::Stream, "pub.*.*", "in.$2.$1"),
             import(ImportKind::Stream, "lit", "p.lit"),
-            import(ImportKind::Service { share: true }, "req.*", "ask.{{wildcard(1)}}"),
-            import(ImportKind::Service { share: false }, "req.x", "req.x"),
+            Import { share: true, ..import(ImportKind::Service, "req.*", "ask.{{wildcard(1)}}") },
+            import(ImportKind::Service, "req.x", "req.x"),
         ]
     );
+}
+
+#[test]
+fn a_stamp_is_a_map_or_its_subjects() {
+    let options = options(
+        "stamp: a\naccounts { A { stamp { subjects: [b, c], trusted_routes: r } }, B { stamp: [] } }",
+    );
+    let texts = |list: &[&str]| Vec::from_iter(list.iter().map(|text| (*text).to_owned()));
+    assert_eq!(options.stamp, Some(Stamp { subjects: texts(&["a"]), ..Stamp::default() }));
+    let full = Stamp { subjects: texts(&["b", "c"]), trusted_routes: texts(&["r"]), ..Stamp::default() };
+    assert_eq!((&options.accounts[0].stamp, &options.accounts[1].stamp), (&Some(full), &None));
+    let long = format!("stamp: [{}]", ["a"; Stamp::ENTRIES_MAX + 1].join(", "));
+    assert!(errors(&long)[0].contains("stamp has 257 entries; the limit is 256"));
 }
 
 #[test]

@@ -72,6 +72,8 @@ pub struct Answer<S> {
     pub response: Response,
     /// In what time.
     pub threshold: Duration,
+    /// Whether the answer keeps its stamp, because the account that asked has set `share`.
+    pub share: bool,
 }
 
 impl<S: Clone + PartialEq> Responses<S> {
@@ -102,6 +104,7 @@ impl<S: Clone + PartialEq> Responses<S> {
             export: import.export,
             response,
             threshold,
+            share: import.share,
         };
         let mut table = self.0.lock();
         let table = table.get_or_insert_with(|| {
@@ -131,6 +134,7 @@ impl<S: Clone + PartialEq> Responses<S> {
             requestor: answer.responder.clone(),
             responder: answer.requestor.clone(),
             reply: reply.into(),
+            share: false,
             ..answer.clone()
         };
         let mut table = self.0.lock();

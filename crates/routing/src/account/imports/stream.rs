@@ -21,6 +21,7 @@ pub struct StreamImport<S> {
     here: Renaming,
     there: Renaming,
     allow_trace: bool,
+    share: bool,
     make: MakeSink<S>,
 }
 
@@ -49,6 +50,7 @@ impl<S: Clone + PartialEq> StreamImport<S> {
             here,
             there,
             allow_trace: false,
+            share: false,
             make,
         })
     }
@@ -57,6 +59,12 @@ impl<S: Clone + PartialEq> StreamImport<S> {
     #[must_use]
     pub fn with_allow_trace(self, allow_trace: bool) -> Self {
         Self { allow_trace, ..self }
+    }
+
+    /// Sets whether messages keep their stamps.
+    #[must_use]
+    pub fn with_share(self, share: bool) -> Self {
+        Self { share, ..self }
     }
 
     /// What a subscription of the importing account has to follow in the exporting account; `None` if nothing.
@@ -100,6 +108,11 @@ impl<S: Clone + PartialEq> Shadow<S> {
     /// Whether message traces continue in the importing account.
     pub fn allows_trace(&self) -> bool {
         self.import.allow_trace
+    }
+
+    /// Whether messages keep their stamps.
+    pub fn shares(&self) -> bool {
+        self.import.share
     }
 
     /// The subscription it stands for.

@@ -8,6 +8,7 @@ mod properties;
 mod recovery;
 mod requests;
 mod shared;
+mod stamps;
 mod subscriptions;
 mod upgrade;
 mod wills;
