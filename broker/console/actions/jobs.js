@@ -7,11 +7,10 @@
 /** @import { Plan, Progress } from '../ui/dialog.js' */
 import { checkSameStream, checked, streamInfoIfPermitted, updateConfig, updateSubject } from '../api/jetstream.js';
 import { allJobs, findJob, jobsSubject, readJobs } from '../api/jobs.js';
-import { jobsCommand, natsCommand } from '../model/command.js';
+import { jobsCommand, optionCommand } from '../model/command.js';
 import { count, plural } from '../model/format.js';
 import { STATES, rulesOf } from '../model/jobs.js';
 import { checkUnowned, ownerOf } from '../model/limits.js';
-import { ownMetadata } from '../model/resource.js';
 import { Failure, describe } from '../nats/failure.js';
 import { h } from '../ui/dom.js';
 import { facts, field, mono } from '../ui/widgets.js';
@@ -121,7 +120,8 @@ export function cancelKeyButton(context, selected) {
  * @param {Context} context
  * @param {Consumer} consumer
  */
-export function rulesButton(context, { stream_name: stream, name, config }) {
+export function rulesButton(context, consumer) {
+  const { stream_name: stream, name, config } = consumer;
   const owner = ownerOf(config);
   if (owner) return h('span', {}, resourceEdit('Change', ['spec.keyRules'], owner));
   const entered = (/** @type {string} */ text) => rulesOf(text).join('; ');
@@ -140,15 +140,7 @@ export function rulesButton(context, { stream_name: stream, name, config }) {
           'A pattern, then any of priority=1, weight=3, running=20, rate=10/s, burst=50 and backlog=10000.',
         ),
       ],
-      // The flag replaces all metadata that is no option.
-      command: (value) =>
-        natsCommand(
-          'consumer edit',
-          [stream, name],
-          Object.entries({ ...ownMetadata(config), [RULES_KEY]: entered(value('rules')) }).map(
-            ([key, text]) => `--metadata=${key}=${text}`,
-          ),
-        ),
+      command: (value) => optionCommand(consumer, RULES_KEY, entered(value('rules'))),
       async run(value) {
         await updateConfig(context.session, [stream, name], (present) => {
           checkUnowned(present);

@@ -1,6 +1,7 @@
 // The `nats` command that is equivalent to an action. Users paste it into a shell, and its words are untrusted.
 
 import { toBytes } from '../nats/bytes.js';
+import { ownMetadata } from './resource.js';
 
 /** @param {string} word */
 export function quote(word) {
@@ -31,6 +32,19 @@ export function natsCommand(command, operands, flags = []) {
  */
 export const myelinCommand = (command, operands, flags) =>
   natsCommand(command, operands, flags).replace('nats', 'myelin');
+
+/**
+ * Sets an option of Myelin. The flag replaces all metadata that is no option, so the command repeats that.
+ * @type {(consumer: import('../api/types.js').Consumer, key: string, value: string) => string}
+ */
+export function optionCommand({ stream_name, name, config }, key, value) {
+  const entries = Object.entries({ ...ownMetadata(config), [key]: value });
+  return natsCommand(
+    'consumer edit',
+    [stream_name, name],
+    entries.map((entry) => `--metadata=${entry.join('=')}`),
+  );
+}
 
 /** @param {{kind: string, namespace: string, name: string}} resource */
 export const kubectlGet = ({ kind, namespace, name }) =>

@@ -6,7 +6,7 @@
 import { rulesButton } from '../actions/jobs.js';
 import { consumerInfo } from '../api/jetstream.js';
 import { PAGE_ENTRIES, orReason, readJobs } from '../api/jobs.js';
-import { natsCommand } from '../model/command.js';
+import { optionCommand } from '../model/command.js';
 import { duration, plural } from '../model/format.js';
 import { failureRate, rulesOf } from '../model/jobs.js';
 import { h, submitting } from '../ui/dom.js';
@@ -32,7 +32,6 @@ export const fairnessKeys = {
 
   render({ info, page }, context) {
     if (page) return [ruleCard(info, context), typeof page === 'object' && unreadNotice(page), keyCard(info, page)];
-    const flag = '--metadata=myelin.dev/fairness-key=tokens:2';
     return h(
       'div.card',
       {},
@@ -40,7 +39,7 @@ export const fairnessKeys = {
         'consumers',
         'This consumer has no fairness key',
         'With one, tenants take turns, and rules can give each a priority and limits. If the second token of a subject is the tenant:',
-        commandLine(natsCommand('consumer edit', [info.stream_name, info.name], [flag])),
+        commandLine(optionCommand(info, 'myelin.dev/fairness-key', 'tokens:2')),
       ),
     );
   },
