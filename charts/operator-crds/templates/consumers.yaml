@@ -129,7 +129,7 @@ spec:
                 - Never
                 type: string
               backoff:
-                description: Ack wait for each successive delivery. Overrides ackWait.
+                description: Ack wait for each successive delivery. Overrides ackWait, unless nakPolicy is set.
                 items:
                   maxLength: 64
                   type: string
@@ -279,6 +279,60 @@ spec:
               jsDomain:
                 description: JetStream domain to manage.
                 type: string
+              keyRules:
+                description: Priorities, weights and limits for the values of fairnessKey. The first rule that matches a key applies.
+                items:
+                  description: The priority, weight and limits of each fairness key that a pattern matches.
+                  properties:
+                    backlog:
+                      description: Maximum number of unfinished jobs. The stream refuses further publishes of the key.
+                      format: int64
+                      maximum: 1000000000.0
+                      minimum: 0.0
+                      nullable: true
+                      type: integer
+                    burst:
+                      description: Number of attempts that may start at once after a pause. Defaults to one second of the rate.
+                      format: int64
+                      maximum: 1000000.0
+                      minimum: 1.0
+                      nullable: true
+                      type: integer
+                    pattern:
+                      description: A subject filter for the key's tokens, such as `acme`, `urgent.*` or `>`.
+                      maxLength: 256
+                      minLength: 1
+                      type: string
+                    priority:
+                      description: Keys with a higher priority go first. Defaults to 0.
+                      format: int64
+                      maximum: 1000.0
+                      minimum: -1000.0
+                      nullable: true
+                      type: integer
+                    rate:
+                      description: Maximum rate of attempts, such as `10/s`, `0.5/s` or `30/m`. A number is per second.
+                      nullable: true
+                      x-kubernetes-int-or-string: true
+                    running:
+                      description: Maximum number of unanswered jobs. Waiting retries do not count. 0 pauses the key.
+                      format: int64
+                      maximum: 1000000000.0
+                      minimum: 0.0
+                      nullable: true
+                      type: integer
+                    weight:
+                      description: The key's share of the workers while others of its priority wait. Defaults to 1.
+                      format: int64
+                      maximum: 1000.0
+                      minimum: 1.0
+                      nullable: true
+                      type: integer
+                  required:
+                  - pattern
+                  type: object
+                maxItems: 1000
+                type: array
               maxAckPending:
                 description: Maximum number of unacknowledged messages.
                 format: int64
@@ -335,6 +389,12 @@ spec:
                 enum:
                 - Manage
                 - Observe
+                type: string
+              nakPolicy:
+                description: What a NAK without a delay waits for.
+                enum:
+                - backoff
+                nullable: true
                 type: string
               name:
                 description: Alias of durableName.

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { manifestOf, streamResource } from '../../../broker/console/model/resource.js';
+import { consumerResource, manifestOf, streamResource } from '../../../broker/console/model/resource.js';
 
 const read = (/** @type {string} */ path) => readFileSync(join(import.meta.dirname, '../../..', path), 'utf8');
 
@@ -60,4 +60,20 @@ test('every option of a stream has its field in the CRD', () => {
   assert.deepEqual(resource.spec.republish, { source: 'a', destination: 'b', headersOnly: true });
   assert.deepEqual(resource.spec.consumerLimits, { inactiveThreshold: '90s', maxAckPending: 1 });
   assert.deepEqual(resource.spec.metadata, { team: 'a', 'myelin.dev/direct-gets': 'replicas' });
+});
+
+test('every option of a consumer has its field in the CRD', () => {
+  const { spec } = consumerResource('jobs', {
+    ...optionsOf('consumer_documents/mod.rs', 'ConsumerConfig'),
+    deliver_policy: 'by_start_sequence',
+    backoff: [1500e6, 120e9],
+    key_rules: 'acme weight=3; > running=0 rate=30/m',
+    metadata: { 'myelin.dev/fairness-key': 'tokens:2' },
+  });
+  assert.deepEqual(unknownFields('consumer', spec), []);
+  assert.deepEqual(spec.keyRules, [
+    { pattern: 'acme', weight: 3 },
+    { pattern: '>', running: 0, rate: '30/m' },
+  ]);
+  assert.deepEqual([spec.deliverPolicy, spec.backoff, spec.metadata], ['byStartSequence', ['1500ms', '2m'], undefined]);
 });
