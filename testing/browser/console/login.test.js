@@ -143,7 +143,7 @@ test('over TLS, an OIDC token logs in as its user, pasted or from the cookie of 
   await visit(browser, url, steps, { ignoreHTTPSErrors: true });
 });
 
-test('a credentials file logs in until it expires or is revoked', async (t) => {
+test('a credentials file or a JWT cookie logs in until it expires or is revoked', async (t) => {
   const [operator, account, user] = [nkeys.createOperator(), nkeys.createAccount(), nkeys.createUser()];
   const unlimited = { subs: -1, data: -1, payload: -1 };
   /** A server takes an account's JWT only if it is newer than the last. @param {object} revocations */
@@ -161,9 +161,14 @@ test('a credentials file logs in until it expires or is revoked', async (t) => {
   const file = (/** @type {object} */ claims) =>
     `-----BEGIN NATS USER JWT-----\n${issue(account, user, { type: 'user', ...unlimited }, claims)}\n------END NATS USER JWT------\n\n` +
     `-----BEGIN USER NKEY SEED-----\n${seedOf(user)}\n------END USER NKEY SEED------\n`;
-  const server = await Server.start('login', config({}));
+  const server = await Server.start('login', config({}), 'jwt_cookie: session');
   t.after(() => server.kill());
   await visit(browser, server.consoleUrl, async (page) => {
+    const bearer = issue(account, user, { type: 'user', bearer_token: true, ...unlimited });
+    await page.context().addCookies([{ name: 'session', value: bearer, url: server.consoleUrl, httpOnly: true }]);
+    await button(page, 'Continue without credentials').click();
+    await button(page, 'Log out').click();
+    await page.context().clearCookies();
     await submit(page, 'Credentials', 'nkey file', file({ exp: 2000 }));
     await see(page, REFUSED);
     await submit(page, 'Credentials', 'nkey file', file({}));

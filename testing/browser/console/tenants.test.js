@@ -206,6 +206,29 @@ scenario("one job is cancelled, and a key's jobs as they were counted", async (p
   await see(page, 'Job 2 had already finished.');
 });
 
+scenario('a cancellation leaves the jobs of a stream that was created again', async (page) => {
+  const fill = async () => {
+    await create('AGAIN', ['acme', 'acme']);
+    await client.request((await take(client, 'AGAIN.w')).reply ?? '', RETRY_LATER, { timeout: PATIENCE_MS });
+  };
+  await fill();
+  await go(page, 'streams/AGAIN/consumers/w/jobs?key=acme&state=retrying&job=2', 'Job 2');
+  const dialog = page.getByRole('dialog');
+  for (const [action, name, shown, result] of /** @type {const} */ ([
+    ['Cancel job', 'w', 'AGAIN.acme.2', 'Job 2 had already finished.'],
+    ['Cancel all', 'acme', 'Cancels 1 job.', 'AGAIN was created again'],
+  ])) {
+    await button(page, action).click();
+    await see(dialog, shown);
+    await api(client, 'STREAM.DELETE.AGAIN');
+    await fill();
+    await dialog.getByLabel('confirm').fill(name);
+    await dialog.locator('footer button').last().click();
+    await see(page, result);
+    assert.deepEqual(await unfinished('AGAIN'), [1, 2]);
+  }
+});
+
 scenario('the commands in the dialogs cancel the same jobs', async (page) => {
   await create('COMMAND', ['acme', 'acme', 'bolt', 'bolt']);
   const env = { BROKER, NATS_URL: `nats://ops:ops@127.0.0.1:${server.port('nats')}` };
