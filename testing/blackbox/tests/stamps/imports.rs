@@ -121,3 +121,33 @@ async fn workers_in_another_account_see_the_stamps_of_jobs_only_with_share() {
         assert_eq!(stamp_of(&jobs[0]), expected);
     }
 }
+
+/// A tenant's administrator can store any header before it lists subjects, and have a consumer deliver it.
+#[tokio::test]
+async fn a_tenant_cannot_pass_a_stamp_of_another_account() {
+    let config = |stamps| {
+        let tenant = account("T", stamps, &format!("jetstream: true\n{}", import("service", "B", true)));
+        format!(
+            "jetstream {{ store_dir: \"%DIR%/js\" }}\naccounts {{ {tenant} {} }}",
+            account("B", true, &export("service"))
+        )
+    };
+    let mut server = server(&config(false)).await;
+    let mut js = JetStream::user(&server, "t", "p").await;
+    js.stream(json!({"name": "S", "subjects": ["stored"]})).await;
+    let own = stamp("T", "t", "password");
+    for stored in [
+        FORGED,
+        r#"{"account":"T","login":"none","account":"A"}"#,
+        r#"{"account":"T","user":"t","login":"password"}"#,
+    ] {
+        js.publish_with("stored", &[(NAME, stored)], "").await;
+    }
+    server.reload(&config(true)).await.unwrap();
+    let mut service = subscriber(&server, "b", "jobs.>").await;
+    js.consumer("S", json!({"durable_name": "c", "ack_policy": "none"})).await;
+    js.send("$JS.API.CONSUMER.MSG.NEXT.S.c", "jobs.a", "", "3").await;
+    for expected in [imported("T"), imported("T"), own] {
+        assert_eq!(stamp_of(&service.message().await), expected);
+    }
+}

@@ -1,7 +1,7 @@
 //! Messages that cross routes, gateways and leafnode connections.
 
 use testkit::jetstream::JetStream;
-use testkit::{Network, Site};
+use testkit::{Member, Network, Site};
 
 use super::*;
 use crate::cluster::settle;
@@ -41,6 +41,38 @@ async fn routes_and_gateways_between_myelin_servers_keep_the_stamp() {
     for to in [&network["east"][1], &network["west"][0]] {
         assert_eq!(stamps(&network["east"][0], to).await, replaced("a", "password"));
     }
+}
+
+async fn check_links_to(other: Target) {
+    let myelin = Target::myelin();
+    for is_trusted in [false, true] {
+        let trust = if is_trusted {
+            "trusted_routes: 'east-*', trusted_gateways: west"
+        } else {
+            "trusted_leafnodes: '*'"
+        };
+        let ours = || Member::new(&myelin).top(&accounts(Some(trust)));
+        let theirs = || Member::new(&other).top(&accounts(None));
+        let expected = |name, login| if is_trusted { unchanged() } else { replaced(name, login) };
+        let network = Network::start(vec![Site::of("east", vec![ours(), theirs()])]).await;
+        assert_eq!(stamps(&network["east"][1], &network["east"][0]).await, expected("east-1", "route"));
+        let sites = [("east", ours()), ("west", theirs())];
+        let network =
+            Network::start(sites.map(|(name, own)| Site::of(name, vec![own]).gateway("")).into()).await;
+        assert_eq!(stamps(&network["west"][0], &network["east"][0]).await, expected("west", "gateway"));
+    }
+}
+
+#[tokio::test]
+async fn messages_of_nats_server_name_its_link_unless_that_is_trusted() {
+    let Some(reference) = crate::reference() else { return };
+    check_links_to(reference).await;
+}
+
+#[tokio::test]
+async fn messages_of_the_last_release_name_its_link_unless_that_is_trusted() {
+    let Some(release) = Target::last_release() else { return };
+    check_links_to(release).await;
 }
 
 async fn hub_and_leaf(hub: &str, leaf: &str, remote: &str) -> Network {
