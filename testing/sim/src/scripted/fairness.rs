@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use api::jetstream::health::HEADER;
 use api::jetstream::jobs::Jobs;
 use serde_json::json;
+use store::disk::fault::{EIO, Effect, Operation, Rule};
 
 use super::testbed::{Testbed, Ticket};
 use crate::message::{ACCOUNT, Message};
@@ -127,6 +128,42 @@ fn no_key_starves_and_the_states_add_up_across_kills() {
             assert!(jobs.retrying.count >= 4 && jobs.waiting.count > 1000, "seed {seed}: {jobs:?}");
             assert!(!jobs.workers.is_empty() && jobs.workers.len() <= WORKERS, "seed {seed}: {jobs:?}");
         }
+    }
+}
+
+/// Without a `running` rule, an R1 stream sends a job before its delivery is on disk.
+#[test]
+fn a_rate_counts_the_delivery_that_a_crash_has_lost() {
+    let configure = |bed: &mut Testbed, filter: &str| {
+        let config = json!({
+            "durable_name": "c", "ack_policy": "explicit", "ack_wait": 900 * SECOND, "filter_subject": filter,
+            "fairness_key": "tokens:2", "key_rules": "> rate=1/m",
+        });
+        let answer =
+            bed.api(0, ACCOUNT, "CONSUMER.CREATE.J.c", json!({"stream_name": "J", "config": config}));
+        assert!(answer["error"].is_null(), "{answer}");
+    };
+    let wait_for_job = |bed: &mut Testbed| {
+        let ticket = bed.send_api(0, ACCOUNT, "CONSUMER.MSG.NEXT.J.c", 1);
+        assert!(bed.run_until(90 * SECOND, |bed| !bed.answers(ticket).is_empty()));
+        bed.answers(ticket)[0].latency
+    };
+    for (earlier_jobs, filter) in [(0, ""), (1, ""), (1, "J.*")] {
+        let mut bed = Testbed::new(1);
+        bed.create_stream("J", 1, json!({}));
+        configure(&mut bed, "");
+        (0..3).for_each(|_| _ = bed.publish(0, "J", 8));
+        (0..earlier_jobs).for_each(|_| assert!(wait_for_job(&mut bed) < SECOND));
+        bed.run_for(120 * SECOND);
+        bed.cluster.servers[0].disk.inject(Rule::new(Operation::Write, Effect::Fail(EIO)));
+        bed.cluster.servers[0].has_disk_errors = true;
+        assert!(wait_for_job(&mut bed) < SECOND);
+        bed.kill(0);
+        bed.start(0);
+        configure(&mut bed, filter);
+        assert_eq!(bed.api(0, ACCOUNT, "CONSUMER.INFO.J.c", "")["num_ack_pending"], earlier_jobs);
+        let wait = wait_for_job(&mut bed);
+        assert!((55 * SECOND..61 * SECOND).contains(&wait), "{earlier_jobs} jobs, {filter:?}: {wait} ns");
     }
 }
 

@@ -222,7 +222,7 @@ impl Leader {
     pub(in crate::consumer) fn handle_reset(&mut self, ctx: &mut Context<'_>, committed: &Committed) {
         let mut journal = std::mem::take(&mut self.working.journal);
         journal.release_all(ctx);
-        self.working = WorkingCopy::new(committed, journal, ctx.now());
+        self.working = WorkingCopy::new(committed, journal, ctx.now(), self.working.drained_at());
         self.cursor = Cursor::new(committed.state());
         self.dead_letters = None;
         self.statistics.iter_mut().for_each(|own| own.delivered_at.clear());

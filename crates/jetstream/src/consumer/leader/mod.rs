@@ -89,8 +89,13 @@ impl Leader {
     /// Watches for subscribers, sets timers and resumes dead letters. `is_fresh` holds for a consumer's first leader.
     pub(super) fn new(ctx: &mut Context<'_>, committed: &Committed, is_fresh: bool) -> Self {
         let (now, definition) = (ctx.now(), committed.definition());
+        // A crash may have lost deliveries that were sent before their commit, and a checkpoint lacks the time of the last.
+        let drained_at = match committed.report().delivered_at {
+            _ if !is_fresh && !holds_deliveries(ctx, definition) => Some(now),
+            last => last.or((committed.state().delivered.consumer > 0).then_some(now)),
+        };
         let mut leader = Self {
-            working: WorkingCopy::new(committed, Journal::default(), now),
+            working: WorkingCopy::new(committed, Journal::default(), now, drained_at),
             cursor: Cursor::new(committed.state()),
             reader: Reader::default(),
             receivers: Receivers::new(now),

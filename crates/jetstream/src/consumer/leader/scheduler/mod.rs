@@ -66,12 +66,12 @@ pub(super) struct Scheduler {
 }
 
 impl Scheduler {
-    /// One that has yet to read the keys, if the consumer needs one. `delivered_at` is the time of the last delivery.
+    /// One that has yet to read the keys, if the consumer needs one. No job was delivered after `drained_at`.
     pub(super) fn new(
         settings: &Settings,
         displaced: &Displaced,
         now: Timestamp,
-        delivered_at: Option<Timestamp>,
+        drained_at: Option<Timestamp>,
     ) -> Option<Box<Self>> {
         let mut scheduler = settings.parks().then(|| {
             Box::new(Self {
@@ -80,7 +80,7 @@ impl Scheduler {
                 active: BTreeMap::new(),
                 keyless: BTreeSet::new(),
                 lanes: Lanes::new(settings.pending_per_key_max, settings.orders_by_header()),
-                shares: Shares::new(now, delivered_at),
+                shares: Shares::new(now, drained_at),
                 arrivals: Arrivals::new(now),
                 unread: Unread::ALL,
                 has_gaps: false,
@@ -95,6 +95,11 @@ impl Scheduler {
     pub(super) fn set_limits(&mut self, settings: &Settings) {
         let retrying_max = if self.fairness.is_some() { settings.pending_max } else { usize::MAX };
         self.shares.set_policy(Policy { retrying_max, rules: settings.rules.clone() });
+    }
+
+    /// The time at which its token buckets have begun empty.
+    pub(super) fn drained_at(&self) -> Option<Timestamp> {
+        self.shares.drained_at
     }
 
     /// The time that it was last told.

@@ -129,7 +129,7 @@ pub(super) struct Shares {
     turn: u64,
     pub(super) now: Timestamp,
     /// The last delivery that it has not seen, which may have emptied any token bucket.
-    drained_at: Option<Timestamp>,
+    pub(super) drained_at: Option<Timestamp>,
 }
 
 impl Shares {

@@ -64,8 +64,13 @@ pub(super) struct Candidate {
 }
 
 impl WorkingCopy {
-    /// Copies the committed state, and proposes acks again that may have been lost.
-    pub(super) fn new(committed: &Committed, mut journal: Journal, now: Timestamp) -> Self {
+    /// Copies the committed state, and proposes acks again that may have been lost. No token bucket was emptied after `drained_at`.
+    pub(super) fn new(
+        committed: &Committed,
+        mut journal: Journal,
+        now: Timestamp,
+        drained_at: Option<Timestamp>,
+    ) -> Self {
         let (definition, mut state) = (Arc::clone(committed.definition()), committed.state().clone());
         for sequence in std::mem::take(&mut state.unapplied) {
             journal.record(Operation::Acked { first: sequence, count: 1 }, now);
@@ -75,10 +80,8 @@ impl WorkingCopy {
         let mut displaced = committed.displaced().clone();
         committed.displaced().sequences().for_each(|sequence| displaced.cancel_delay(sequence, now));
 
-        // A checkpoint does not have the time of the last delivery.
-        let delivered_at = committed.report().delivered_at.or((state.delivered.consumer > 0).then_some(now));
         Self {
-            scheduler: Scheduler::new(&definition.settings, &displaced, now, delivered_at),
+            scheduler: Scheduler::new(&definition.settings, &displaced, now, drained_at),
             definition,
             state,
             queue: RedeliveryQueue::default(),
@@ -108,6 +111,11 @@ impl WorkingCopy {
     #[inline]
     pub(super) fn scheduler_mut(&mut self) -> Option<&mut Scheduler> {
         self.scheduler.as_deref_mut()
+    }
+
+    /// The last time at which this leader or an earlier one may have delivered a job.
+    pub(super) fn drained_at(&self) -> Option<Timestamp> {
+        self.report.delivered_at.max(self.scheduler().and_then(Scheduler::drained_at))
     }
 
     /// Tells the scheduler the time, by which it measures rates and shares.
@@ -245,10 +253,10 @@ impl WorkingCopy {
     pub(super) fn reclaim(&mut self, job: u64, is_wanted: bool) {
         if self.state.reclaim(job, is_wanted) && is_wanted {
             self.report.floor.limit_to(&self.state);
-            let (settings, delivered_at) = (&self.definition.settings, self.report.delivered_at);
+            let (settings, drained_at) = (&self.definition.settings, self.drained_at());
             let now = self.scheduler().map(Scheduler::now).unwrap_or_default();
             (self.scheduler, self.is_ready) =
-                (Scheduler::new(settings, &self.displaced, now, delivered_at), true);
+                (Scheduler::new(settings, &self.displaced, now, drained_at), true);
         }
     }
 
@@ -390,7 +398,7 @@ impl WorkingCopy {
         if has_other_jobs
             || (old.pending_per_key_max, &old.fairness) != (new.pending_per_key_max, &new.fairness)
         {
-            self.scheduler = Scheduler::new(new, &self.displaced, now, self.report.delivered_at);
+            self.scheduler = Scheduler::new(new, &self.displaced, now, self.drained_at());
         } else if (old.pending_max, &self.definition.config.key_rules)
             != (new.pending_max, &definition.config.key_rules)
         {
