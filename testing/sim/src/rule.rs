@@ -24,8 +24,22 @@ pub enum Rule {
     AckForgotten,
     /// A terminated message is gone, and its dead letter was not stored.
     LetterLost,
-    /// An acknowledged job never reaches its worker, although all dead letters are replayed.
+    /// An acknowledged job never reaches its worker, although it is not cancelled and all dead letters are replayed.
     JobLost,
+    /// A job is delivered or listed after its cancellation was confirmed.
+    CancelForgotten,
+    /// A key has more unanswered jobs than its rule's `running` allows.
+    OverRunning,
+    /// A key starts more attempts than its rule's `rate` and `burst` allow.
+    OverRate,
+    /// A publish is accepted although its key has reached its rule's `backlog`.
+    OverBacklog,
+    /// A job is retried after a plain NAK before its `backoff` value has passed.
+    EarlyRetry,
+    /// A request for one fairness key shows another.
+    OtherKey,
+    /// An option or a request is accepted before the finalization of its cluster version, or refused after that.
+    Ungated,
     /// An ack floor is below the confirmed acknowledgements.
     FloorBack,
     /// An ordering key has two messages in flight, or its messages are delivered out of order.

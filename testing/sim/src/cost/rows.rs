@@ -14,6 +14,8 @@ use crate::time::{SECOND, api_time};
 /// The dimensions of the work queue and of the key-value bucket.
 const QUEUE: &[Dimension] = &[Messages, PendingAcks];
 const BUCKET: &[Dimension] = &[Subjects];
+/// Those of the queue with key rules, where subjects stand for keys.
+const TENANTS: &[Dimension] = &[Messages, Subjects, PendingAcks];
 /// Readers and watchers are consumers too.
 const CONSUMERS: &[Dimension] = &[Consumers, Readers, Watchers];
 const CONSUMERS_AND_SCHEDULES: &[Dimension] = &[Consumers, Readers, Watchers, Schedules];
@@ -238,6 +240,37 @@ pub(super) const ROWS: &[Row] = &[
     row("a fetch from a work queue", |s| s.receive("CONSUMER.MSG.NEXT.Q.worker", json!({"batch": 2}), 2))
         .only(QUEUE),
     row("an ack in a work queue", |s| s.answer("+ACK")).only(QUEUE).before(|s| s.call("STREAM.DELETE.Q")),
+    row("CONSUMER.JOBS.KEYS", |s| s.expect_page("KEYS.J.worker", json!({"limit": 5}), 5))
+        .after(Setup::fill_tenants)
+        .only(TENANTS),
+    row("CONSUMER.JOBS.KEYS of one key", |s| s.expect_page("KEYS.J.worker.large", Value::Null, 1))
+        .only(TENANTS),
+    row("CONSUMER.JOBS.LIST", |s| s.expect_page("LIST.J.worker", json!({"limit": 10, "start": "1500"}), 10))
+        .only(TENANTS),
+    row("CONSUMER.JOBS.LIST of a large key", |s| {
+        s.expect_page("LIST.J.worker.large", json!({"limit": 10, "state": "waiting"}), 10)
+    })
+    .only(TENANTS),
+    row("CONSUMER.JOBS.LIST of the newest key", |s| s.expect_page("LIST.J.worker.small", Value::Null, 20))
+        .only(TENANTS),
+    row("CONSUMER.JOBS.INFO by sequence", |s| s.expect_page("INFO.J.worker", json!({"seq": 1501}), 1))
+        .only(TENANTS),
+    row("CONSUMER.JOBS.INFO by subject", |s| {
+        s.expect_page("INFO.J.worker", json!({"subject": "J.large.1000"}), 1)
+    })
+    .only(TENANTS),
+    row("CONSUMER.JOBS.CANCEL of a job", |s| {
+        s.expect("CONSUMER.JOBS.CANCEL.J.worker", json!({"seq": 1501}), "/cancelled", 1)
+    })
+    .only(TENANTS),
+    row("CONSUMER.JOBS.CANCEL of a key", |s| {
+        s.expect("CONSUMER.JOBS.CANCEL.J.worker.small", json!({"end_seq": u32::MAX}), "/cancelled", 20)
+    })
+    .only(TENANTS),
+    row("a publish under key rules", |s| s.publish("J.large.new", &[])).only(TENANTS),
+    row("a fetch under key rules", |s| s.receive("CONSUMER.MSG.NEXT.J.worker", json!({"batch": 2}), 2))
+        .only(TENANTS)
+        .before(|s| s.call("STREAM.DELETE.J")),
     row("a put that replaces an old value", |s| s.publish("K.1", &[])).after(Setup::fill_bucket).only(BUCKET),
     row("a start that replays puts", |s| {
         s.bed.kill(0);

@@ -1,7 +1,7 @@
 //! The servers on which operations are measured, with small blocks and a small cache, and the stream `S`.
 //!
 //! Whatever the size of `S`, each subject `S.rare.<digit>` has [`RARE`] messages, which are spread over the whole stream.
-//! Some rows add the work queue `Q`, the key-value bucket `K` and the staged stream `I`.
+//! Some rows add the work queues `Q` and `J`, the key-value bucket `K` and the staged stream `I`.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
@@ -182,6 +182,35 @@ impl Setup {
         }
         self.bed.run_for(30 * SECOND);
         self.expect("STREAM.INFO.Q", Value::Null, "/state/messages", stuck + 2 * finished);
+    }
+
+    /// Creates `J`, whose consumer has key rules. Half of its jobs are of the key `large`, and each has a subject of its own.
+    /// The last ones are those of `small`.
+    pub(super) fn fill_tenants(&mut self) {
+        self.create_stream("J", json!({"retention": "workqueue"}));
+        let config = json!({
+            "durable_name": "worker", "ack_policy": "explicit", "max_ack_pending": -1, "ack_wait": NEVER,
+            "fairness_key": "tokens:2", "key_rules": "small running=0; > weight=2 backlog=100000",
+        });
+        self.ask("CONSUMER.CREATE.J.worker", json!({"stream_name": "J", "config": config}));
+        let (keys, running) =
+            (self.size(Dimension::Subjects, 300, 30), self.size(Dimension::PendingAcks, 300, 10));
+        let jobs = 0..2 * running + 2 * keys + self.size(Dimension::Messages, 2000, 2000);
+        let key = |job: usize| {
+            if job.is_multiple_of(2) { "large".to_owned() } else { (job / 2 % keys).to_string() }
+        };
+        let subjects = jobs
+            .map(|job| format!("J.{}.{job}", key(job)))
+            .chain((0..20).map(|job| format!("J.small.{job}")));
+        self.load(subjects.map(|subject| Message::new(subject, "x".repeat(100))));
+        self.receive("CONSUMER.MSG.NEXT.J.worker", json!({"batch": running}), running);
+        self.bed.run_for(30 * SECOND);
+    }
+
+    /// Checks the length of a page. `path` is the subject after `CONSUMER.JOBS.`.
+    pub(super) fn expect_page(&mut self, path: &str, body: Value, length: usize) {
+        let page = self.ask(&format!("CONSUMER.JOBS.{path}"), body);
+        assert_eq!(page["keys"].as_array().or(page["jobs"].as_array()).map(Vec::len), Some(length), "{page}");
     }
 
     /// Creates `K`. Every other key is overwritten, and `K.quiet` is its oldest one.

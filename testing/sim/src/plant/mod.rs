@@ -70,6 +70,8 @@ pub enum Plant {
     HoldsUnlisted,
     /// The host replaces the first text by the second in all message bodies.
     BodyAltered(&'static str, &'static str),
+    /// The same in all subjects.
+    SubjectAltered(&'static str, &'static str),
 }
 
 /// The planted bug of a run, if any, with its state.
@@ -123,6 +125,10 @@ impl Planted {
             (Some(Plant::SendPanics(subject)), _) => assert!(message.to != subject, "planted panic"),
             (Some(Plant::BodyAltered(from, to)), _) => {
                 message.body = text(&message.body).replace(from, to).into()
+            }
+            (Some(Plant::SubjectAltered(from, to)), _) => {
+                (message.to, message.subject) =
+                    (message.to.replace(from, to), message.subject.replace(from, to))
             }
             (Some(Plant::RequestFaked(prefix)), Some(reply)) if message.to.starts_with(prefix) => {
                 let body =

@@ -3,6 +3,7 @@
 use super::injector::Injector;
 use super::setting::Setting;
 use super::state::Run;
+use super::tenants;
 use crate::rule::Checked;
 use crate::workload::Scope::{Any, Only, Plain};
 use crate::workload::{BUCKET, COPY, Clients, Scope};
@@ -89,6 +90,10 @@ pub(super) static ACTIONS: &[Action] = &[
     action("answer", 29, Nothing, Request(Plain, Clients::answer_some)),
     action("run-jobs", 60, With(Setting::Neighbour), Request(Any, |clients, _| clients.run_jobs())),
     action("replay", 15, With(Setting::Neighbour), Request(Any, |clients, _| clients.replay())),
+    action("serve-tenants", 200, With(Setting::Tenants), Request(Any, |clients, _| clients.serve_tenants())),
+    action("change-rules", 20, With(Setting::Tenants), Request(Any, |clients, _| clients.change_rules())),
+    action("read-jobs", 20, With(Setting::Tenants), Request(Any, |clients, _| clients.read_jobs())),
+    action("cancel-jobs", 20, With(Setting::Tenants), Request(Any, |clients, _| clients.cancel_jobs())),
     action("kill", 3, Nothing, Machine(|faults, n| faults.kill(n))),
     action("shut-down", 7, Nothing, Machine(|faults, n| faults.shut_down(n))),
     action("cut-power", 7, Nothing, Machine(|faults, n| faults.cut_power(n))),
@@ -109,6 +114,7 @@ pub(super) static ACTIONS: &[Action] = &[
     action("repair-links", 15, Cluster, Machine(|faults, n| faults.repair_links(n))),
     action("step-down-meta", 3, Cluster, Change(|run, n| run.clients.step_down_meta_leader(n))),
     action("step-down", 4, Cluster, Change(|run, _| run.clients.step_down())),
+    action("step-down-queue", 15, With(Setting::Tenants), Change(|run, _| run.clients.step_down_queue())),
     action("move", 4, Cluster, Change(Run::move_replica)),
     action("evacuate", 2, Cluster, Change(Run::evacuate)),
     action("scale", 6, Cluster, Change(|run, _| run.clients.scale())),
@@ -139,6 +145,7 @@ pub(super) static ACTIONS: &[Action] = &[
     action("use-backups", 0, With(Setting::Backups), Episode(|run, _| run.use_backups())),
     action("rebalance", 0, With(Setting::Rebalancing), Episode(Run::begin_rebalancing)),
     action("open-neighbour", 0, With(Setting::Neighbour), Episode(|run, _| run.open_neighbour())),
+    action("open-tenants", 0, With(Setting::Tenants), Episode(|run, _| tenants::open(run))),
     action("grow", 0, With(Setting::Growth), Episode(|run, _| run.grow())),
     action("create-streams", 0, Nothing, Control(Run::create_streams)),
     action("start", 0, Nothing, Control(|run, _| run.start_all())),

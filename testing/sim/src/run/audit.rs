@@ -9,6 +9,7 @@ use api::jetstream::consumer::ConsumerInfo;
 use api::jetstream::stream::StreamConfig;
 
 use super::state::{Round, Run};
+use super::tenants;
 use crate::cluster::{Contents, Image, LEAF, Server};
 use crate::history::{Existence, StreamHistory};
 use crate::message::ACCOUNT;
@@ -82,6 +83,7 @@ impl Run {
             return Err(violation!(Stuck, "no answer to {request}"));
         }
         self.close_neighbour()?;
+        tenants::close(self)?;
         self.await_small_wals()?;
         self.check_losses()?;
         self.check_progress()?;

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::setting::Setting;
 use super::state::Run;
 use crate::cluster::{BucketConditions, Conditions, server_name};
-use crate::message::{ACCOUNT, SYSTEM_ACCOUNT};
+use crate::message::{ACCOUNT, NEIGHBOUR, SYSTEM_ACCOUNT};
 use crate::rule::{Checked, violation};
 
 impl Run {
@@ -18,7 +18,8 @@ impl Run {
         }
         let random = &mut self.timing;
         for engine in self.cluster.servers.iter().filter_map(|server| server.engine()) {
-            let Some(account) = engine.directory().account(ACCOUNT).filter(|_| random.one_in(4)) else {
+            let name = if self.clients.tenants.is_some() && random.one_in(2) { NEIGHBOUR } else { ACCOUNT };
+            let Some(account) = engine.directory().account(name).filter(|_| random.one_in(4)) else {
                 continue;
             };
             if let Some(stream) = random.pick(account.sorted()) {

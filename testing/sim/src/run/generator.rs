@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::actions::{ACTIONS, Action, Play};
+use super::actions::{ACTIONS, Action, Needs, Play};
 use super::script::{Script, Step};
 use super::setting::Setting;
 use crate::random::Random;
@@ -25,7 +25,10 @@ pub(super) struct Generator {
 impl Generator {
     pub(super) fn script(seed: u64, servers: usize, has_backups: bool) -> Script {
         let mut random = Random::new(!seed);
-        let settings = choose_settings(&mut random, servers, has_backups);
+        let mut settings = choose_settings(&mut random, servers, has_backups);
+        // A generator of its own leaves the other scripts as they are. The second account has one application at a time.
+        let is_free = !settings.contains(&Setting::Neighbour) && !settings.contains(&Setting::Rebalancing);
+        settings.extend((is_free && Random::new(seed).one_in(2)).then_some(Setting::Tenants));
         let possible =
             ACTIONS.iter().filter(|action| action.needs.is_met(servers, |own| settings.contains(&own)));
         let weights =
@@ -42,8 +45,10 @@ impl Generator {
     }
 
     /// Requests of all kinds, without faults.
-    pub(super) fn requests(random: Random, servers: usize, count: u64) -> Vec<Step> {
-        let weights = ACTIONS.iter().map(|action| (action, action.weight)).collect();
+    pub(super) fn requests(random: Random, servers: usize, count: u64, has_tenants: bool) -> Vec<Step> {
+        let possible =
+            ACTIONS.iter().filter(|own| has_tenants || !matches!(own.needs, Needs::With(Setting::Tenants)));
+        let weights = possible.map(|action| (action, action.weight)).collect();
         let mut generator = Self { random, servers, weights, steps: Vec::new() };
         generator.add_work(count, None);
         generator.steps
@@ -64,6 +69,7 @@ impl Generator {
             self.add_fault();
         } else {
             self.add("open-neighbour", 0);
+            self.add("open-tenants", 0);
         }
         self.add("create-streams", 0);
         self.add("copy-disk", victim);

@@ -23,6 +23,7 @@ mod state;
 #[cfg(test)]
 mod super_cluster_tests;
 mod tampering;
+mod tenants;
 #[cfg(test)]
 mod tests;
 mod upgrade;

@@ -9,10 +9,10 @@ use crate::rule::{Checked, ensure};
 use crate::time::{MILLISECOND, SECOND};
 use crate::workload::{JOBS, LETTERS, WORKER};
 
-const REPLICAS: usize = 3;
+pub(super) const REPLICAS: usize = 3;
 /// The time that a healed cluster has for a request, or for all jobs.
-const TIME_MAX: u64 = 60 * SECOND;
-const POLL_INTERVAL: u64 = 50 * MILLISECOND;
+pub(super) const TIME_MAX: u64 = 60 * SECOND;
+pub(super) const POLL_INTERVAL: u64 = 50 * MILLISECOND;
 const STREAM_NOT_FOUND: u64 = 10059;
 
 impl Run {
@@ -87,25 +87,26 @@ impl Run {
     }
 
     /// Repeats a request until it succeeds, or its stream does not exist.
-    fn ask_as_neighbour(&mut self, path: &str, body: impl ToString) -> Checked<Value> {
-        let (deadline, mut pause) = (self.cluster.clock().now + TIME_MAX, 5 * MILLISECOND);
-        loop {
-            self.start_all()?;
-            let operation = self.clients.administer(NEIGHBOUR, path, body.to_string());
-            self.advance(pause)?;
-            match self.clients.answers.remove(&operation) {
-                Some(answer)
-                    if answer["error"].is_null() || answer["error"]["err_code"] == STREAM_NOT_FOUND =>
-                {
-                    return Ok(answer);
-                }
-                other => ensure!(
-                    self.cluster.clock().now < deadline,
-                    Stuck,
-                    "the neighbour's {path} gets {other:?}"
-                ),
+    pub(super) fn ask_as_neighbour(&mut self, path: &str, body: impl ToString) -> Checked<Value> {
+        ask_until(self, path, body, STREAM_NOT_FOUND)
+    }
+}
+
+/// Repeats a request of the second account until it succeeds, or gets this error.
+pub(super) fn ask_until(run: &mut Run, path: &str, body: impl ToString, error: u64) -> Checked<Value> {
+    let (deadline, mut pause) = (run.cluster.clock().now + TIME_MAX, 5 * MILLISECOND);
+    loop {
+        run.start_all()?;
+        let operation = run.clients.administer(NEIGHBOUR, path, body.to_string());
+        run.advance(pause)?;
+        match run.clients.answers.remove(&operation) {
+            Some(answer) if answer["error"].is_null() || answer["error"]["err_code"] == error => {
+                return Ok(answer);
             }
-            pause = SECOND.min(2 * pause);
+            other => {
+                ensure!(run.cluster.clock().now < deadline, Stuck, "the neighbour's {path} gets {other:?}")
+            }
         }
+        pause = SECOND.min(2 * pause);
     }
 }

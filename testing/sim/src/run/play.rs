@@ -33,7 +33,8 @@ impl Run {
                 | Setting::Growth
                 | Setting::Ephemeral
                 | Setting::ShardMoves
-                | Setting::Neighbour => {}
+                | Setting::Neighbour
+                | Setting::Tenants => {}
             }
         }
         run
@@ -52,7 +53,12 @@ impl Run {
 
     /// Sends random requests, without faults.
     pub(super) fn work(&mut self, requests: u64) -> Checked {
-        let steps = Generator::requests(Random::new(self.random.next_u64()), self.size(), requests);
+        let steps = Generator::requests(
+            Random::new(self.random.next_u64()),
+            self.size(),
+            requests,
+            self.has(Setting::Tenants),
+        );
         steps.iter().try_for_each(|step| self.play(step))
     }
 

@@ -23,10 +23,12 @@ pub(super) enum Setting {
     ShardMoves,
     /// A second account runs jobs, and replays their dead letters.
     Neighbour,
+    /// That account has a queue that tenants share under key rules.
+    Tenants,
 }
 
 impl Setting {
-    const NAMES: [(Self, &str); 10] = [
+    const NAMES: [(Self, &str); 11] = [
         (Self::Backups, "backups"),
         (Self::LazySyncs, "lazy-syncs"),
         (Self::AccountLimits, "account-limits"),
@@ -37,6 +39,7 @@ impl Setting {
         (Self::ManyShards, "many-shards"),
         (Self::ShardMoves, "shard-moves"),
         (Self::Neighbour, "neighbour"),
+        (Self::Tenants, "tenants"),
     ];
 
     pub(super) fn named(name: &str) -> Option<Self> {

@@ -156,7 +156,7 @@ impl Run {
     /// Asks for the replicas' digests, which are compared when they arrive.
     pub(super) fn sample_digests(&self) {
         self.cluster.request_images(ACCOUNT, false, &self.samples.0);
-        if self.clients.neighbour.is_some() {
+        if self.clients.neighbour.is_some() || self.clients.tenants.is_some() {
             self.cluster.request_images(NEIGHBOUR, false, &self.samples.0);
         }
     }
@@ -202,8 +202,9 @@ impl Run {
 
     pub(super) fn check_image(&mut self, image: &Image) -> Checked {
         if &*image.status.account == NEIGHBOUR {
-            let neighbour = self.clients.neighbour.as_mut().filter(|_| !self.round.has_lost_majority);
-            return neighbour.map_or(Ok(()), |own| own.digests.check(image));
+            let digests = self.clients.neighbour.as_mut().map(|own| &mut own.digests);
+            let digests = digests.or(self.clients.tenants.as_mut().map(|own| &mut own.digests));
+            return digests.filter(|_| !self.round.has_lost_majority).map_or(Ok(()), |own| own.check(image));
         }
         let stream = self.clients.streams.get_mut(&image.config.name);
         let Some(stream) = stream.filter(|stream| !stream.may_lose_data && !stream.is_damaged) else {
@@ -217,6 +218,7 @@ impl Run {
 
     /// Marks the streams that this round's faults may legitimately harm.
     fn permit_losses(&mut self) {
+        self.clients.tenants.iter_mut().for_each(|own| own.may_lose_data |= self.round.has_lost_majority);
         let usable = self.size().saturating_sub(self.evacuated.len()).max(2);
         for stream in self.clients.streams.values_mut() {
             let tolerated = stream.fewest_replicas().min(usable) / 2;

@@ -2,6 +2,8 @@
 //!
 //! All set-ups run side by side for a quarter of an hour, and are checked as often as a server checks itself.
 
+mod tenants;
+
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};

@@ -35,6 +35,12 @@ impl Clients {
             Request::PullJobs => {
                 return self.neighbour.as_mut().map_or(Ok(()), |own| own.receive_job(message));
             }
+            Request::Tenants => {
+                return self
+                    .tenants
+                    .as_mut()
+                    .map_or(Ok(()), |own| own.receive(operation, message, self.clock));
+            }
             Request::DirectGet => return self.receive_direct_get(operation, &stream, &message),
             Request::DirectRead { key, floor } => {
                 self.receive_direct_get(operation, &stream, &message)?;
@@ -91,6 +97,7 @@ impl Clients {
             | Request::DirectRead { .. }
             | Request::Job(_)
             | Request::PullJobs
+            | Request::Tenants
             | Request::Pull { .. }
             | Request::Ack { .. }
             | Request::Term { .. }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use serde_json::Value;
 
 use super::configs::{STREAMS, is_plain};
-use crate::history::{Existence, Neighbour, StreamHistory};
+use crate::history::{Existence, Neighbour, StreamHistory, Tenants};
 use crate::message::{ACCOUNT, INBOX, Message};
 use crate::random::Random;
 use crate::time::Clock;
@@ -52,6 +52,8 @@ pub(super) enum Request {
     Job(u64),
     /// The neighbour's worker asks for jobs.
     PullJobs,
+    /// The tenants' history has the details.
+    Tenants,
     /// Only the fact that it is answered matters.
     Other,
 }
@@ -86,6 +88,8 @@ pub(crate) struct Clients {
     pub(super) deleted_earlier: Vec<StreamHistory>,
     /// Set while the second account has its streams.
     pub(crate) neighbour: Option<Neighbour>,
+    /// Set while that account has the queue of the tenants.
+    pub(crate) tenants: Option<Tenants>,
     pub(crate) outbox: Vec<Outgoing>,
     /// The JSON answers since the last audit, by operation.
     pub(crate) answers: BTreeMap<u64, Value>,
@@ -115,6 +119,7 @@ impl Clients {
             deleted: BTreeMap::new(),
             deleted_earlier: Vec::new(),
             neighbour: None,
+            tenants: None,
             outbox: Vec::new(),
             answers: BTreeMap::new(),
             clock: Clock::default(),

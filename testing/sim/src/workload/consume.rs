@@ -5,8 +5,9 @@ use serde_json::json;
 
 use super::clients::{Clients, Delivery, Request};
 use super::configs;
+use super::tenants::some_rule;
 use crate::history::ConsumerKind::{AckAll, AckNone, DeadLetters, Explicit, InMemory, Ordered};
-use crate::history::{ConsumerHistory, Existence, KeyOrder};
+use crate::history::{ConsumerHistory, Existence, KeyOrder, KeyRule};
 use crate::message::{ACCOUNT, INBOX, Message};
 use crate::time::{MILLISECOND, SECOND, api_time};
 
@@ -38,7 +39,11 @@ impl Clients {
     fn configure_consumer(&mut self, stream: &str, name: &str, action: &str, request: Request) {
         let filters = configs::filters(stream, &mut self.random);
         let fairness_key = configs::fairness_key(self.consumer(stream, name).kind, &mut self.random);
+        let has_rules = self.tenants.as_ref().is_some_and(|own| !own.is_old) && !fairness_key.is_empty();
+        // These histories expect no refused publish.
+        let rule = has_rules.then(|| KeyRule { backlog: None, ..some_rule(">", &mut self.random) });
         let consumer = self.consumer(stream, name);
+        consumer.config["key_rules"] = rule.map(|own| own.to_string()).unwrap_or_default().into();
         consumer.was_fair |= !fairness_key.is_empty();
         consumer.config["fairness_key"] = fairness_key.into();
         consumer.is_refiltered |= action == "update" && filters != consumer.filters;

@@ -7,7 +7,9 @@ mod configs;
 mod consume;
 mod neighbour;
 mod publish;
+mod tenants;
 
 pub(crate) use clients::{Clients, Outgoing, Scope};
 pub(crate) use configs::{BUCKET, COPY, STREAMS};
 pub(crate) use neighbour::{JOBS, LETTERS, WORKER};
+pub(crate) use tenants::{QUEUE, SHARED, TENANTS, shared_consumer, some_options};

@@ -152,6 +152,34 @@ fn dropped_dead_letters_lose_jobs() {
 }
 
 #[test]
+fn raised_limits_exceed_the_key_rules() {
+    assert_found(1, Plant::BodyAltered(" running=", " running=1"), Rule::OverRunning);
+    assert_found(1, Plant::BodyAltered(" rate=", " rate=1"), Rule::OverRate);
+    assert_found(1, Plant::BodyAltered(" backlog=", " backlog=1"), Rule::OverBacklog);
+}
+
+#[test]
+fn a_shorter_backoff_retries_early() {
+    assert_found(1, Plant::BodyAltered("\"backoff\":[30", "\"backoff\":[3"), Rule::EarlyRetry);
+}
+
+#[test]
+fn dropped_cancellations_leave_their_jobs() {
+    assert_found(1, Plant::SubjectAltered("JOBS.CANCEL", "JOBS.LIST"), Rule::CancelForgotten);
+}
+
+#[test]
+fn requests_for_the_wrong_key_show_and_cancel_its_jobs() {
+    assert_found(1, Plant::SubjectAltered("LIST.T.shared.bolt", "LIST.T.shared.acme"), Rule::OtherKey);
+    assert_found(1, Plant::SubjectAltered("CANCEL.T.shared.bolt", "CANCEL.T.shared.acme"), Rule::JobLost);
+}
+
+#[test]
+fn key_rules_before_their_cluster_version_are_noticed() {
+    assert_found(1, Plant::VersionUngated, Rule::Ungated);
+}
+
+#[test]
 fn altered_payloads_are_noticed() {
     assert_found(1, Plant::BodyAltered(":xx", ":xy"), Rule::Content);
 }
