@@ -59,7 +59,10 @@ pub(super) fn of_stream(ctx: &Context<'_>, unlogged: Option<&Notes>) -> StreamHe
     health.removed_unread =
         unlogged.removed.as_deref().or(notes.removed.as_deref()).copied().unwrap_or_default();
     health.unwanted = unlogged.unwanted.as_deref().or(notes.unwanted.as_deref()).copied().unwrap_or_default();
-    if problems::is_nearly_full(ctx.state.config(), ctx.state.store.state()) {
+    // Only a work queue takes a `backlog`, and gets room back from cancelled jobs.
+    if ctx.state.config().retention == Retention::WorkQueue
+        && problems::is_nearly_full(ctx.state.config(), ctx.state.store.state())
+    {
         let keys = ctx
             .state
             .consumers

@@ -219,6 +219,15 @@ fn a_backlog_limit_keeps_room_in_a_queue_that_one_tenant_fills() {
     assert!(with.problems.iter().flatten().all(|own| !own.contains(" Full ")), "{with:?}");
 }
 
+#[test]
+fn a_full_stream_that_would_refuse_a_backlog_limit_gets_other_advice() {
+    let stream = json!({"retention": "limits", "max_msgs": 100, "discard": "new"});
+    let tally =
+        Queue::new(Situation { stream, consumer: json!({}), load: |_| 10, job: (600, "+ACK") }).run_for(60);
+    let problem = tally.problem("critical Full");
+    assert!(problem.ends_with("Raise the limit, or remove messages."), "{problem}");
+}
+
 /// A quarter of an hour in which a rule holds back most of 100 jobs, while workers are free.
 fn hold_back(rule: &str, deadline: u64) -> Tally {
     let tally = Queue::new(Situation {
