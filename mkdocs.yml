@@ -58,6 +58,7 @@ nav:
       - Process work:
           - guides/work-queue.md
           - guides/jobs.md
+          - guides/tenants.md
           - guides/ordered-work.md
           - Dead letters and ordering keys: reference/consumers.md
           - reference/key-rules.md

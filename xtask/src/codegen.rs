@@ -75,6 +75,7 @@ fn generate(root: &Path) -> Result<Vec<Generated>> {
         chart_readme::page(root, "charts/operator")?,
         chart_readme::page(root, CRD_CHART)?,
         snippets::page(root, "docs/guides/applications.md")?,
+        snippets::page(root, "docs/guides/tenants.md")?,
     ];
     for Definition { value: definition, switch } in definitions() {
         files.push(crd_reference::page(&definition)?);

@@ -13,7 +13,7 @@ use super::client_programs::{Language, Programs};
 use super::replay;
 
 fn start(programs: &Programs, server: &Server, words: &str, outage: &str) -> Child {
-    let mut command = programs.example(server);
+    let mut command = programs.example("parcels", server);
     command.args(words.split(' ')).env("OUTAGE", outage).stdout(Stdio::piped()).stderr(Stdio::piped());
     command.spawn().unwrap()
 }

@@ -1,5 +1,5 @@
-//! Builds the programs in `testing/clients`, and the manual's example `parcels` with the same libraries. Those come from
-//! registries, so this needs `go`, `pip` and `npm`.
+//! Builds the programs in `testing/clients`, and the manual's examples `parcels` and `tenants` with the same libraries.
+//! Those come from registries, so this needs `go`, `pip` and `npm`.
 
 use std::path::Path;
 
@@ -26,21 +26,23 @@ impl Programs {
             Language::Go => (
                 "go",
                 r#"go build -trimpath -o bin/worker && go build -trimpath -o bin/ ./options &&
-                   go -C "$1" build -trimpath -buildvcs=false -o "$PWD/bin/""#,
+                   go -C "$1" build -trimpath -buildvcs=false -o "$PWD/bin/" &&
+                   go -C "$2" build -trimpath -buildvcs=false -o "$PWD/bin/""#,
             ),
             Language::Python => (
                 "python",
-                r#"cp "$1"/*.py . && python3 -m pip install --require-hashes --target . -r requirements.txt"#,
+                r#"cp "$1"/*.py "$2"/*.py . && python3 -m pip install --require-hashes --target . -r requirements.txt"#,
             ),
             Language::JavaScript => (
                 "javascript",
-                r#"cp "$1"/*.mjs . && npm ci --ignore-scripts --no-audit --no-fund && npm run build"#,
+                r#"cp "$1"/*.mjs "$2"/*.mjs . && npm ci --ignore-scripts --no-audit --no-fund && npm run build"#,
             ),
         };
         let (root, dir) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."), TempDir::new().unwrap());
         let mut command = Command::new("sh");
         command.arg("-c").arg(format!(r#"cp -R "$0"/. . && {install}"#));
-        command.arg(root.join("testing/clients").join(folder)).arg(root.join("docs/examples/parcels"));
+        command.arg(root.join("testing/clients").join(folder));
+        command.args(["parcels", "tenants"].map(|name| root.join("docs/examples").join(name)));
         let output = command.env("CGO_ENABLED", "0").current_dir(&dir).output().await.unwrap();
         assert!(output.status.success(), "{install}: {output:?}");
         Self { dir, language }
@@ -53,9 +55,9 @@ impl Programs {
         command
     }
 
-    /// The command that runs the manual's example against a server.
-    pub(super) fn example(&self, server: &Server) -> Command {
-        let mut command = self.program("parcels", "mjs");
+    /// The command that runs one of the manual's examples against a server.
+    pub(super) fn example(&self, name: &str, server: &Server) -> Command {
+        let mut command = self.program(name, "mjs");
         command.env("NATS_URL", format!("nats://{}", server.client_addr()));
         command
     }

@@ -43,6 +43,7 @@ mod features;
 mod groups;
 mod imports;
 mod isolation;
+mod job_guides;
 mod jobs;
 mod jobs_command;
 mod key_rules;
