@@ -61,6 +61,7 @@ impl Base {
     pub(crate) fn size(point: &Manifest, segments: &[Segment], consumers: &[Summary]) -> usize {
         segments.len() * SEGMENT_BYTES
             + point.live.size()
+            + point.extras.jobs.len()
             + point.extras.schedules.as_ref().map_or(0, BTreeMap::len) * SCHEDULE_BYTES
             + consumers.iter().map(|own| own.size).sum::<usize>()
     }

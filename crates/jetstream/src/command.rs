@@ -42,6 +42,7 @@ const START_SOURCES: u8 = 21;
 const NOTE: u8 = 22;
 const DELETE_READER: u8 = 23;
 const REPLAY: u8 = 24;
+const RECORD_JOBS: u8 = 25;
 
 const EXPIRY_MAX_AGE: u8 = 0;
 const EXPIRY_AT: u8 = 1;
@@ -186,6 +187,8 @@ pub enum Command<'a> {
     },
     /// Remove the messages of an interest stream that no consumer needs.
     RemoveUnneeded,
+    /// Make a work queue record which of the jobs that it keeps for a mirror or source are finished.
+    RecordJobs,
     /// Remove a consumer that ended with its leader. Its messages stay, so that its client can create it
     /// again.
     ForgetConsumer {
@@ -299,6 +302,7 @@ impl Command<'_> {
     pub fn feature(&self) -> Option<Feature> {
         match self {
             Self::Store(store) if store.traits.keeps_schedules => Some(Feature::KeptSchedules),
+            Self::RecordJobs => Some(Feature::JobRecords),
             Self::Store(_)
             | Self::Skip { .. }
             | Self::Remove { .. }
@@ -378,6 +382,7 @@ impl Command<'_> {
                 out.put_slice(config);
             }
             Self::RemoveUnneeded => out.put_u8(REMOVE_UNNEEDED),
+            Self::RecordJobs => out.put_u8(RECORD_JOBS),
             Self::ForgetConsumer { id } => _ = put_consumer(out, FORGET_CONSUMER, *id),
             Self::DeleteConsumer { id } => _ = put_consumer(out, DELETE_CONSUMER, *id),
             Self::DeleteReader { id } => _ = put_consumer(out, DELETE_READER, *id),
@@ -642,6 +647,7 @@ fn decode(bytes: &[u8]) -> Result<Command<'_>, CommandError> {
             config: reader.rest(),
         },
         REMOVE_UNNEEDED => Command::RemoveUnneeded,
+        RECORD_JOBS => Command::RecordJobs,
         FORGET_CONSUMER => Command::ForgetConsumer { id: reader.u64()? },
         DELETE_CONSUMER => Command::DeleteConsumer { id: reader.u64()? },
         DELETE_READER => Command::DeleteReader { id: reader.u64()? },
@@ -710,6 +716,7 @@ mod tests {
             Command::UpdateConsumer { id: 1, time: Timestamp(5), config: b"{}" },
             Command::ForgetConsumer { id: 1 },
             Command::RemoveUnneeded,
+            Command::RecordJobs,
             Command::DeleteConsumer { id: 1 },
             Command::DeleteReader { id: 1 },
             Command::Replay { id: 1, change: b"abc" },

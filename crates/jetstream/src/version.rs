@@ -29,6 +29,8 @@ pub enum Feature {
     LostSubjects,
     /// Records of where a memory stream's log ended at a clean stop.
     FinalLogs,
+    /// Work queues that record the finished jobs which they keep for a mirror or source.
+    JobRecords,
     /// Records of whether a server was offline at its removal.
     OfflineRemovals,
     /// Consumers that remember the jobs behind their position, and their checkpoints.
@@ -48,6 +50,7 @@ impl Feature {
             | Self::BackupClaims
             | Self::LostSubjects
             | Self::FinalLogs
+            | Self::JobRecords
             | Self::OfflineRemovals
             | Self::PassedJobs
             | Self::LetterKeys

@@ -43,7 +43,7 @@ pub use state::progress::Position;
 pub(crate) use state::replays::{ReplayChange, receipt};
 pub(crate) use state::sequence_set::Size;
 pub(crate) use state::sequences::Sequences;
-pub(crate) use state::settings::{filter_of, is_ordered};
+pub(crate) use state::settings::{filter_of, is_ordered, is_queue_worker};
 pub use state::start::Start;
 pub use state::update::Update;
 pub use subjects::{AckSubject, AckTokens, FlowControlSubject};
@@ -406,11 +406,6 @@ impl Consumer {
             leader.handle_update(ctx, self.committed.definition(), &update);
         }
         self.charge_standby(ctx.outside.limits());
-    }
-
-    /// See [`Committed::note_taken`].
-    pub(crate) fn note_taken(&mut self, job: u64) {
-        self.committed.note_taken(job);
     }
 
     /// Takes over a job of a work queue that another consumer has left unfinished.

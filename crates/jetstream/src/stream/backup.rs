@@ -55,6 +55,7 @@ pub fn extras(stream: &Stream) -> Extras {
         baselines: stream.state.positions.baselines().clone(),
         origins: stream.state.lineages.origins.clone(),
         schedules: is_listed.then(|| listed.collect()),
+        jobs: stream.state.job_record.as_ref().map(|record| record.encode()).unwrap_or_default(),
     }
 }
 

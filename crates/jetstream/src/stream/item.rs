@@ -27,6 +27,8 @@ pub(crate) enum Item {
     Ids(u64),
     /// Marks a checkpoint of the first release, which reads message ids from the messages.
     IdsInMessages,
+    /// The finished jobs and abandoned filters of a work queue, from `Feature::JobRecords` on.
+    Jobs,
     Latest,
     /// JSON: the histories of the stream and its origins.
     Lineages,
@@ -54,6 +56,7 @@ impl Item {
             Self::Consumer(name) => format!("{CONSUMER_PREFIX}{name}").into(),
             Self::Ids(last_sequence) => format!("{IDS_PREFIX}{last_sequence:016x}").into(),
             Self::IdsInMessages => "ids".into(),
+            Self::Jobs => "jobs".into(),
             Self::Latest => "latest".into(),
             Self::Lineages => "lineages".into(),
             Self::Loss => "loss".into(),

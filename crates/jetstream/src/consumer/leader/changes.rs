@@ -14,7 +14,7 @@ use crate::consumer::state::committed::Committed;
 use crate::consumer::state::definition::Definition;
 use crate::consumer::state::progress::InitialValues;
 use crate::consumer::state::replays::{ReplayChange, Signer};
-use crate::consumer::state::settings::keeps_messages;
+use crate::consumer::state::settings::{is_queue_worker, keeps_messages};
 use crate::consumer::state::update::Update;
 
 /// Subjects that each consumer examines when many consumers lose many messages.
@@ -169,16 +169,10 @@ impl Leader {
     pub fn announce(&mut self, ctx: &Context<'_>, config: &ConsumerConfig) {
         if self.working.definition().config.filters() != config.filters() {
             self.is_refiltering = true;
-            if self.working.is_queue_worker(ctx) || !self.working.state().parked.is_empty() {
+            if is_queue_worker(config, ctx.facts.config.retention) || !self.working.state().parked.is_empty()
+            {
                 self.working.remember_passed(ctx);
             }
-        }
-    }
-
-    /// Prepares a work queue's worker for the jobs of another that is about to be deleted.
-    pub(crate) fn share_queue(&mut self, ctx: &Context<'_>) {
-        if self.working.is_queue_worker(ctx) {
-            self.working.remember_passed(ctx);
         }
     }
 

@@ -159,13 +159,6 @@ impl Committed {
         self.state.replay(change);
     }
 
-    /// Keeps a wider filter from adding a job that another consumer of the work queue has finished.
-    pub(crate) fn note_taken(&mut self, job: u64) {
-        if let Some(passed) = &mut self.state.passed {
-            self.dirty |= passed.taken.insert(job);
-        }
-    }
-
     /// See [`State::reclaim`].
     pub(crate) fn reclaim(&mut self, job: u64, is_wanted: bool) -> bool {
         let is_reclaimed = self.state.reclaim(job, is_wanted);

@@ -297,9 +297,9 @@ impl State {
         job <= self.delivered.stream && self.needs(job, false)
     }
 
-    /// The jobs of a work queue that its filter does not match, and that it or another consumer has delivered.
-    pub(crate) fn taken(&self) -> impl Iterator<Item = u64> {
-        self.passed.iter().filter(|_| self.shares_queue()).flat_map(|passed| passed.taken.iter())
+    /// The pending jobs of a work queue that it has delivered under an earlier filter.
+    pub(crate) fn left_over(&self) -> impl Iterator<Item = u64> {
+        self.pending.keys().copied().take_while(|_| self.shares_queue()).filter(|job| self.has_taken(*job))
     }
 
     pub(crate) fn has_taken(&self, job: u64) -> bool {

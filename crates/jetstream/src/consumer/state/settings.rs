@@ -146,6 +146,11 @@ pub(crate) fn is_ordered(config: &ConsumerConfig, retention: Retention) -> bool 
     is_unlogged && config.mem_storage && config.durable_name.is_empty()
 }
 
+/// Whether a consumer runs the jobs of a work queue, unlike that of a mirror or source.
+pub(crate) fn is_queue_worker(config: &ConsumerConfig, retention: Retention) -> bool {
+    retention == Retention::WorkQueue && config.ack_policy == AckPolicy::Explicit && !config.is_internal()
+}
+
 /// The percentage in `30` or `30%`. Validation has refused everything else.
 fn sample(text: &str) -> u8 {
     text.trim_end_matches('%').trim().parse().map_or(0, |percent: u64| percent.min(100) as u8)

@@ -68,11 +68,10 @@ impl Start {
         Ok(Self { sequence: Some(sequence), listing, last: store.state().last_sequence, sweep: None })
     }
 
-    /// Makes a work queue's consumer leave out the jobs that it has `taken` before a reset, and those of the `others`.
-    pub(crate) fn leave(&mut self, config: &Arc<ConsumerConfig>, taken: Sequences, others: Vec<Sequences>) {
-        if self.listing.is_none() && !(taken.is_empty() && others.is_empty()) {
-            self.sweep =
-                Some(Update::of_new_worker(&self.state(), Arc::clone(config), taken).leave(others).into());
+    /// Makes a work queue's consumer leave out these jobs.
+    pub(crate) fn leave(&mut self, config: &Arc<ConsumerConfig>, jobs: Sequences) {
+        if self.listing.is_none() && !jobs.is_empty() {
+            self.sweep = Some(Update::of_new_worker(&self.state(), Arc::clone(config), jobs).into());
         }
     }
 

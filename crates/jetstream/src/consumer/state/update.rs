@@ -175,18 +175,17 @@ impl Update {
         Self { config, refilter, sweep }
     }
 
-    /// The filter of a work queue's consumer that has delivered nothing. It keeps the record of the `taken` jobs.
-    pub(super) fn of_new_worker(state: &State, config: Arc<ConsumerConfig>, taken: Sequences) -> Self {
-        let sweep = Sweep { unchecked: vec![taken.clone()], taken, ..Sweep::of_new_consumer(state, &config) };
+    /// The filter of a work queue's consumer that has delivered nothing, and leaves out these jobs.
+    pub(super) fn of_new_worker(state: &State, config: Arc<ConsumerConfig>, jobs: Sequences) -> Self {
+        let sweep = Sweep { unchecked: vec![jobs], ..Sweep::of_new_consumer(state, &config) };
         Self { config, refilter: None, sweep: Some(sweep) }
     }
 
-    /// Leaves these jobs to the other consumers of the work queue. It has to precede the steps.
-    pub(crate) fn leave(mut self, jobs: Vec<Sequences>) -> Self {
+    /// Leaves out these jobs of a work queue. It has to precede the steps.
+    pub(crate) fn leave(&mut self, jobs: Sequences) {
         if let Some(sweep) = &mut self.sweep {
-            sweep.unchecked.extend(jobs);
+            sweep.unchecked.push(jobs);
         }
-        self
     }
 
     /// Checks messages until the meter is spent. Returns true when none is left.

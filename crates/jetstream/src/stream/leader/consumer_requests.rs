@@ -76,6 +76,9 @@ pub(super) fn create(
     let Some(plan) = watchers.plan(ctx, &config, !proposer.pending.is_empty())? else {
         return Ok(Creation::Waits);
     };
+    if config.is_internal() {
+        proposer.propose_job_record(ctx);
+    }
     let (id, created) = (ctx.state.consumers.next_id(), ctx.now());
     NewConsumer::new(&name, &config, plan)?.propose(ctx, proposer, id, created, Some(token));
     watchers.proposed = matches!(plan, Plan::Leader { .. }).then_some(id);

@@ -65,6 +65,7 @@ pub(super) struct Proposer {
     held_count: usize,
     /// See [`Self::offered`].
     offered: Vec<Message>,
+    has_proposed_job_record: bool,
 }
 
 impl Proposer {
@@ -83,6 +84,7 @@ impl Proposer {
             held: BTreeMap::new(),
             held_count: 0,
             offered: Vec::new(),
+            has_proposed_job_record: false,
         }
     }
 
@@ -131,9 +133,22 @@ impl Proposer {
         }
     }
 
+    /// Makes a work queue record its jobs, before the consumer of a mirror or source can keep or remove any.
+    pub(super) fn propose_job_record(&mut self, ctx: &mut Context<'_>) {
+        if ctx.state.lacks_job_record()
+            && ctx.env.outside.cluster_version().allows(Feature::JobRecords)
+            && !std::mem::replace(&mut self.has_proposed_job_record, true)
+        {
+            self.propose(ctx, &Command::RecordJobs, PendingCommand::Background);
+        }
+    }
+
     /// Proposes the deliveries and acks that consumers have handled since the last call.
     pub(super) fn propose_consumer_states(&mut self, ctx: &mut Context<'_>) {
         let (is_stopped, retention) = (ctx.health.stopped.is_some(), ctx.state.config().retention);
+        if ctx.state.consumers.has_copiers() && !is_stopped {
+            self.propose_job_record(ctx);
+        }
         let (consumers, consumer_ctx) = ctx.consumers();
         if is_stopped {
             return consumers.drop_commands();
@@ -188,11 +203,6 @@ impl Proposer {
         command: &Command<'_>,
         token: Option<Token>,
     ) {
-        if matches!(command, Command::DeleteConsumer { .. }) && ctx.state.keeps_finished_jobs() {
-            let (consumers, mut ctx) = ctx.consumers();
-            consumers
-                .for_each(&mut ctx, |consumer, ctx| consumer.on_leader(|leader| leader.share_queue(ctx)));
-        }
         self.propose_consumer_states(ctx);
         self.propose(ctx, command, PendingCommand::ConsumerChange(token));
         // These commands remove only messages that match the current filter, which those of dead letters may not.

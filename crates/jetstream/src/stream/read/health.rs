@@ -94,8 +94,10 @@ fn find_unmatched_jobs(ctx: &Context<'_>) -> Option<(String, u64)> {
         return None;
     }
     ctx.state.store.for_each_count(b"", &mut |subject, count| {
+        let is_unread = !consumers.is_interested(subject)
+            || ctx.state.is_abandoned(u64::MAX, subject) && !consumers.has_worker(subject);
         // A schedule stays on a subject of its own.
-        if !consumers.is_interested(subject) && ctx.state.schedules.get(subject).is_none() {
+        if is_unread && ctx.state.schedules.get(subject).is_none() {
             found = Some((String::from_utf8_lossy(subject).into_owned(), count));
         }
         left -= 1;

@@ -24,7 +24,7 @@ pub use self::error::RestoreError;
 use super::Stream;
 use super::leader::{Timers, admit_consumer, check_restored};
 use super::state::Notes;
-use super::state::{Advance, Consumers, Env};
+use super::state::{Advance, Consumers, Env, JobRecord};
 use super::ttl::Ttl;
 use crate::Feature;
 use crate::clock::timestamp;
@@ -158,6 +158,7 @@ impl Restore {
             self.stream.state.store.skip_to(self.state.last_seq, time)?;
         }
         self.finish_consumers(outside)?;
+        self.finish_jobs(outside)?;
         self.finish_sources();
         self.stream.state.positions.add_baselines(std::mem::take(&mut self.extras.baselines));
         let restored = self.stream.state();
@@ -169,6 +170,20 @@ impl Restore {
         self.stream.state.history.note_content();
         self.stream.settle(outside);
         self.reserve(outside, 0);
+        Ok(())
+    }
+
+    /// Takes over the record of a work queue's jobs. Without one, the leader derives it from the workers.
+    fn finish_jobs(&mut self, outside: &dyn Outside) -> Result<(), RestoreError> {
+        let (state, jobs) = (&mut self.stream.state, &self.extras.jobs);
+        if !jobs.is_empty()
+            && state.lacks_job_record()
+            && outside.cluster_version().allows(Feature::JobRecords)
+        {
+            let malformed = || RestoreError::Extras(serde::de::Error::custom("malformed record of jobs"));
+            state.job_record =
+                Some(JobRecord::decode(jobs, state.store.state().last_sequence).ok_or_else(malformed)?);
+        }
         Ok(())
     }
 

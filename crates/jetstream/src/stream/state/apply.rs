@@ -50,6 +50,7 @@ impl ReplicatedState {
                 self.remove_unneeded(env, Filter::All, 0, None)?;
                 Outcome::UnneededRemoved
             }
+            Command::RecordJobs => self.record_jobs(env)?,
             Command::Purge { filter, below, keep } => {
                 let messages_before = self.store.state().messages;
                 self.purge(env, filter, below, keep)?;

@@ -14,7 +14,7 @@ use super::history::{FirstSequence, History};
 use super::latest::Latest;
 use super::source_scan::SourceScan;
 use super::steps::Progress;
-use super::{Consumers, Dedupe, ReplicatedState, Schedules};
+use super::{Consumers, Dedupe, JobRecord, ReplicatedState, Schedules};
 use crate::consumer::Consumer;
 use crate::facts::Identity;
 use crate::headers::Known;
@@ -194,6 +194,10 @@ impl ReplicatedState {
             let (id, consumer) = decode_consumer(item).map_err(|reason| unreadable(name, reason))?;
             self.consumers.insert_restored(id, consumer);
         }
+        if let Some(item) = Item::Jobs.find(items) {
+            let record = JobRecord::decode(item, self.store.state().last_sequence);
+            self.job_record = Some(record.ok_or_else(|| truncated(&Item::Jobs.name()))?);
+        }
         if let Some(item) = Item::Lineages.find(items) {
             self.lineages =
                 serde_json::from_slice(item).map_err(|error| unreadable(&Item::Lineages.name(), error))?;
@@ -315,6 +319,8 @@ impl ReplicatedState {
         changes
             .extend(std::mem::take(&mut self.notes.is_unsaved).then(|| (Item::Notes, self.notes.encode())));
         changes.extend(self.schedules.changes());
+        let jobs = self.job_record.as_mut().and_then(|record| record.changes());
+        changes.extend(jobs.map(|item| (Item::Jobs, Some(item.into()))));
         if let Some(item) = self.positions.changes() {
             changes.extend([(Item::Sources, item), (Item::Baselines, self.positions.encode_baselines())]);
         }
@@ -335,6 +341,7 @@ impl ReplicatedState {
         items.extend(self.positions.encode_baselines().map(|item| (Item::Baselines, item)));
         items.extend(self.notes.encode().map(|item| (Item::Notes, item)));
         items.extend(self.unindexed_ttls_item());
+        items.extend(self.job_record.as_ref().map(|record| (Item::Jobs, record.encode().into())));
         items.extend(self.lineages.encode().map(|item| (Item::Lineages, item)));
         let ids = self.dedupe.runs(0, self.store.state().last_sequence);
         items.extend(ids.into_iter().map(|(last, run)| (Item::Ids(last), run)));

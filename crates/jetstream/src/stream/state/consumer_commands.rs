@@ -10,7 +10,7 @@ use store::stream::Error as StoreError;
 use super::retention::QueueRemoval;
 use super::steps::Progress;
 use super::{ApplyError, Env, Outcome, ReplicatedState, Unsaved};
-use crate::consumer::{Consumer, ReplayChange, Sequences, Start, Update, filter_of};
+use crate::consumer::{Consumer, ReplayChange, Start, Update, filter_of, is_queue_worker};
 
 /// What a command does with the messages of an interest stream that no consumer needs afterwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +36,10 @@ impl ReplicatedState {
             _ => Start::new(&*self.store, &config)?,
         };
         let (name, config) = (name.into(), Arc::new(config));
-        start.leave(&config, Sequences::default(), self.jobs_of_others(id, &config));
+        start.leave(&config, self.jobs_of_others(id, &config));
+        if is_queue_worker(&config, self.config().retention) {
+            self.note_filters(None, Some(&config));
+        }
         self.after_search(env, start, Start::step, move |state, env, start| {
             let consumer = Consumer::started(name, config, created, &start);
             if let Some(listing) = start.into_listing() {
@@ -60,20 +63,24 @@ impl ReplicatedState {
         config: ConsumerConfig,
         unneeded: Unneeded,
     ) -> Result<Outcome, StoreError> {
-        if let Some(consumer) = self.consumers.get(id) {
-            let others = self.jobs_of_others(id, &config);
-            self.after_search(
-                env,
-                consumer.begin_update(Arc::new(config)).leave(others),
-                Update::step,
-                move |state, env, update| {
-                    let (consumers, mut ctx) = state.consumers_mut(env);
-                    let old_filter =
-                        consumers.update(&mut ctx, id, update).filter(|_| unneeded == Unneeded::Remove);
-                    old_filter.map_or(Ok(()), |filter| state.remove_unneeded(env, filter, 0, None))
-                },
-            )?;
+        let Some(consumer) = self.consumers.get(id) else { return Ok(Outcome::ConsumerConfigured { id }) };
+        let (old, new, is_worker) =
+            (Arc::clone(consumer.config()), Arc::new(config), self.is_worker(consumer));
+        let (mut update, has_new_filter) =
+            (consumer.begin_update(Arc::clone(&new)), old.filters() != new.filters());
+        if has_new_filter && is_worker {
+            update.leave(self.jobs_of_others(id, &new));
+            self.note_filters(Some(&old), Some(&new));
         }
+        self.after_search(env, update, Update::step, move |state, env, update| {
+            let (consumers, mut ctx) = state.consumers_mut(env);
+            let old_filter = consumers.update(&mut ctx, id, update).filter(|_| unneeded == Unneeded::Remove);
+            let Some(filter) = old_filter else { return Ok(()) };
+            if !is_worker {
+                state.remove_copied(env)?;
+            }
+            state.remove_unneeded(env, filter, 0, None)
+        })?;
         Ok(Outcome::ConsumerConfigured { id })
     }
 
@@ -89,8 +96,7 @@ impl ReplicatedState {
         if let Some(consumer) = self.consumers.get(id) {
             let (mut start, filter) =
                 (consumer.begin_reset(&*self.store, sequence)?, consumer.filter().clone());
-            let (config, finished) = (consumer.config(), self.finished_jobs(consumer).collect());
-            start.leave(config, finished, self.jobs_of_others(id, config));
+            start.leave(consumer.config(), self.jobs_of_others(id, consumer.config()));
             self.after_search(env, start, Start::step, move |state, env, start| {
                 let (consumers, mut ctx) = state.consumers_mut(env);
                 consumers.call(&mut ctx, id, |consumer, ctx| consumer.finish_reset(ctx, start));
@@ -123,8 +129,8 @@ impl ReplicatedState {
     pub(super) fn forget_consumer(&mut self, env: &mut Env<'_>, id: u64) -> Result<Outcome, StoreError> {
         self.bequeath(env, id)?;
         let (consumers, mut ctx) = self.consumers_mut(env);
-        if let Some(consumer) = consumers.forget(&mut ctx, id) {
-            self.pass_on_finished_jobs(env, &consumer)?;
+        if let Some(worker) = consumers.forget(&mut ctx, id).filter(|own| self.is_worker(own)) {
+            self.note_filters(Some(worker.config()), None);
         }
         self.release_consumer(env, id)?;
         Ok(Outcome::ConsumerDeleted)
@@ -141,7 +147,11 @@ impl ReplicatedState {
         let (consumers, mut ctx) = self.consumers_mut(env);
         if let Some(consumer) = consumers.delete(&mut ctx, id) {
             self.remove_unneeded(env, consumer.filter().clone(), from, Some(id))?;
-            self.pass_on_finished_jobs(env, &consumer)?;
+            if self.is_worker(&consumer) {
+                self.note_filters(Some(consumer.config()), None);
+            } else {
+                self.remove_copied(env)?;
+            }
         }
         self.release_consumer(env, id)?;
         if self.config().retention == Retention::Interest && self.consumers.is_empty() {
@@ -158,7 +168,9 @@ impl ReplicatedState {
         let from =
             self.consumers.get(id).filter(|_| self.consumers.len() > 1).map_or(0, Consumer::first_needed);
         let outcome = self.delete_consumer(env, id, from)?;
-        if let Some(filter) = filter.filter(|_| self.config().retention == Retention::WorkQueue) {
+        // Before cluster version 7, the positions of the workers have to tell which jobs are finished.
+        let lacks_record = self.config().retention == Retention::WorkQueue && self.job_record.is_none();
+        if let Some(filter) = filter.filter(|_| lacks_record) {
             let delivered =
                 self.consumers.iter().map(|consumer| consumer.committed().state().delivered.stream);
             let last = delivered.max().unwrap_or(0);

@@ -4,6 +4,7 @@
 //! `unindexed`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
 
 use api::jetstream::advisory::Action;
@@ -64,6 +65,9 @@ pub(crate) struct Consumers {
     refiltered: BTreeSet<u64>,
     /// The highest sequence of those messages.
     refiltered_up_to: u64,
+    /// The jobs that the workers of a work queue had in flight when their filters changed, each with its worker. An entry
+    /// stays until its job leaves the stream.
+    left_over: BTreeSet<(u64, u64)>,
     /// The deliver subjects of push consumers, with their ids.
     pushing: BTreeSet<(Box<[u8]>, u64)>,
     /// Consumers with a waiting client. Only they are notified of new messages; the others search when a
@@ -144,6 +148,7 @@ impl Consumers {
             id,
             Slot { consumer, timeout: None, deleting: false, is_reading: false, saved: true },
         );
+        self.note_left_over(id);
     }
 
     /// Charges the consumers that were inserted since the last call. They update their charges themselves.
@@ -333,6 +338,7 @@ impl Consumers {
             self.index(id, &after);
             self.refiltered_up_to = self.refiltered_up_to.max(self.get(id)?.delivered().stream);
             self.refiltered.insert(id);
+            self.note_left_over(id);
         }
         if pushed_before != pushed {
             if let Some(before) = pushed_before {
@@ -350,16 +356,41 @@ impl Consumers {
         });
     }
 
-    /// See [`Consumer::note_taken`].
-    pub(super) fn note_taken(&mut self, id: u64, job: u64) {
-        self.slots.get_mut(&id).into_iter().for_each(|slot| slot.consumer.note_taken(job));
+    fn note_left_over(&mut self, id: u64) {
+        let jobs =
+            self.slots.get(&id).into_iter().flat_map(|slot| slot.consumer.committed().state().left_over());
+        self.left_over.extend(jobs.map(|job| (job, id)));
     }
 
-    /// Whether a work queue's consumer has this job in flight from an earlier filter.
+    /// The jobs in this range that workers have in flight from an earlier filter, each with its worker.
+    pub(super) fn left_over(&self, jobs: RangeInclusive<u64>) -> impl Iterator<Item = (u64, u64)> {
+        self.left_over.range((*jobs.start(), 0)..=(*jobs.end(), u64::MAX)).copied().filter(|(job, id)| {
+            let state = self.get(*id).map(|worker| worker.committed().state());
+            state.is_some_and(|state| state.has_taken(*job) && state.pending.contains_key(job))
+        })
+    }
+
+    #[inline]
     pub(super) fn is_left_over(&self, job: u64) -> bool {
-        let mut states = self.refiltered.iter().filter_map(|id| Some(self.get(*id)?.committed().state()));
-        job <= self.refiltered_up_to
-            && states.any(|state| state.has_taken(job) && state.pending.contains_key(&job))
+        !self.left_over.is_empty() && self.left_over(job..=job).next().is_some()
+    }
+
+    /// Whether a mirror or source has a consumer.
+    #[inline]
+    pub(crate) fn has_copiers(&self) -> bool {
+        self.internal > 0
+    }
+
+    /// Whether the filter of a consumer matches that is not a mirror's or source's.
+    pub(crate) fn has_worker(&self, subject: &[u8]) -> bool {
+        self.wanting(subject).into_iter().filter_map(|id| self.get(id)).any(|own| !own.config().is_internal())
+    }
+
+    /// Whether such a consumer needs this message.
+    pub(super) fn needs_work(&self, sequence: u64, subject: &[u8]) -> bool {
+        let mut wanting = self.wanting(subject).into_iter().filter_map(|id| self.get(id));
+        self.is_left_over(sequence)
+            || wanting.any(|consumer| !consumer.config().is_internal() && consumer.needs(sequence, subject))
     }
 
     /// Whether the consumer of a mirror or source needs this message.
@@ -478,6 +509,7 @@ impl Consumers {
 
     /// Notifies the consumers whose current or earlier filter may match a removed message.
     pub(crate) fn removed(&mut self, ctx: &mut Context<'_>, removed: &Removed, reason: RemoveReason) {
+        self.forget_left_over(removed.sequence..=removed.sequence);
         if self.slots.is_empty() {
             return;
         }
@@ -508,6 +540,7 @@ impl Consumers {
                 && self.len() > BULK_MIN
                 && self.wanting(&message.subject).len() > BULK_MIN
             {
+                rest.iter().for_each(|own| self.forget_left_over(own.sequence..=own.sequence));
                 return self.for_each(ctx, |consumer, ctx| consumer.handle_removed_many(ctx, rest, reason));
             }
             self.removed(ctx, message, reason);
@@ -521,7 +554,15 @@ impl Consumers {
 
     /// Notifies all consumers that the messages up to a sequence were removed.
     pub(crate) fn purged(&mut self, ctx: &mut Context<'_>, up_to: u64) {
+        self.forget_left_over(0..=up_to);
         self.for_each(ctx, |consumer, ctx| consumer.handle_purged(ctx, up_to));
+    }
+
+    #[inline]
+    fn forget_left_over(&mut self, jobs: RangeInclusive<u64>) {
+        if !self.left_over.is_empty() {
+            self.left_over.extract_if((*jobs.start(), 0)..=(*jobs.end(), u64::MAX), |_| true).for_each(drop);
+        }
     }
 
     /// Notifies all consumers of a new retention policy.

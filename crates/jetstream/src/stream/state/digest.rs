@@ -24,7 +24,7 @@ impl Digest {
 }
 
 impl ReplicatedState {
-    /// Digest of the configuration, store counters, consumers, message ids, schedules and source positions.
+    /// Digest of the configuration, store counters, consumers, message ids, schedules, jobs and source positions.
     pub(crate) fn digest(&self) -> u64 {
         let mut digest = Digest::default();
         // Until the first entry is applied, the configuration is the local catalogue's.
@@ -47,6 +47,7 @@ impl ReplicatedState {
         digest.bytes(&self.encode_metadata());
         digest.bytes(&self.latest.encode());
         digest.bytes(&self.schedules.encode());
+        self.job_record.iter().for_each(|record| digest.bytes(&record.encode()));
         let mut encoded = Vec::new();
         for (id, consumer) in self.consumers.iter_with_ids() {
             encoded.clear();

@@ -14,6 +14,7 @@ mod digest;
 mod fast_batches;
 mod history;
 mod import;
+mod job_record;
 mod last_values;
 mod latest;
 mod notes;
@@ -45,6 +46,7 @@ pub(super) use dedupe::{Dedupe, IdDigest};
 pub use digest::ContentDigest;
 pub(super) use fast_batches::{LoggedBatch, LoggedBatches};
 use history::{FirstSequence, History};
+pub(super) use job_record::JobRecord;
 pub(super) use last_values::LastValues;
 use latest::Latest;
 pub(super) use notes::Notes;
@@ -77,6 +79,8 @@ pub(super) struct ReplicatedState {
     pub(super) schedules: Schedules,
     /// Interest retention removes no active schedule. Earlier releases did, so only a command or a restore sets this.
     pub(super) keeps_schedules: bool,
+    /// `None` unless it is a work queue that has had a mirror or source.
+    pub(super) job_record: Option<Box<JobRecord>>,
     pub(super) dedupe: Dedupe,
     pub(super) dead_letters: DeadLetters,
     /// The newest stored message of each source.
@@ -115,6 +119,7 @@ impl ReplicatedState {
             consumers: Consumers::default(),
             schedules: Schedules::default(),
             keeps_schedules: false,
+            job_record: None,
             dead_letters: DeadLetters::default(),
             positions: Positions::default(),
             lineages: Lineages::default(),
@@ -145,11 +150,12 @@ impl ReplicatedState {
         usize::try_from(self.config().num_replicas).unwrap_or(1).max(1)
     }
 
-    /// The memory of the indexes, the schedules and, in a memory stream, the messages. `overhead` is the store's.
+    /// The memory of the indexes, the schedules, the record of jobs and, in a memory stream, the messages. `overhead` is the store's.
     #[inline]
     pub(super) fn memory_bytes(&self, overhead: Overhead) -> u64 {
         let messages = if self.config().storage == Storage::Memory { self.store.state().bytes } else { 0 };
-        messages + overhead.memory + self.schedules.bytes()
+        let jobs = self.job_record.as_ref().map_or(0, |record| record.bytes() as u64);
+        messages + overhead.memory + self.schedules.bytes() + jobs
     }
 
     /// Whether a configuration with this catalogue version has been applied or superseded.

@@ -71,6 +71,7 @@ impl ReplicatedState {
         erase: bool,
     ) -> Result<Option<Removed>, StoreError> {
         let removed = self.store.remove(sequence, erase)?;
+        self.job_record.iter_mut().for_each(|record| record.removed(sequence));
         Ok(removed.inspect(|removed| {
             self.recent_removals.note(sequence);
             self.last_values.removed(&*self.store, removed);
@@ -173,6 +174,7 @@ impl ReplicatedState {
         self.store
             .purge(up_to, &mut |removed| self.dead_letters.forget(removed.sequence, &removed.subject))?;
         self.last_values.purged(up_to);
+        self.job_record.iter_mut().for_each(|record| record.purged(up_to));
         let (consumers, mut ctx) = self.consumers_mut(env);
         consumers.purged(&mut ctx, up_to);
         Ok(())

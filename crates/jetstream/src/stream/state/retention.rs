@@ -173,9 +173,10 @@ impl ReplicatedState {
         let retention = self.config().retention;
         let ignores_others = retention == Retention::WorkQueue && removal == QueueRemoval::FirstAck;
         // A job that has moved to another worker's filter is finished for that one too.
-        let (shares_queue, is_worker) = self.consumers.get(id).map_or((false, false), |own| {
-            (own.committed().state().shares_queue(), self.is_worker(own.config()))
-        });
+        let (shares_queue, is_worker) = self
+            .consumers
+            .get(id)
+            .map_or((false, false), |own| (own.committed().state().shares_queue(), self.is_worker(own)));
         let (mut done, mut from) = (0, 0);
         self.in_steps(env, move |state, env| {
             while let Some(range) = applied.acked.get(done).filter(|_| retention != Retention::Limits) {
@@ -187,16 +188,21 @@ impl ReplicatedState {
                         return Ok(Progress::Paused);
                     }
                     let Some(subject) = state.store.subject_of(sequence)? else { continue };
-                    let is_needed = match shares_queue || is_worker && state.consumers.is_left_over(sequence)
-                    {
-                        true => {
-                            state.dead_letters.is_held(sequence, Some(id))
-                                || state.consumers.needs_copy(sequence, &subject)
+                    let is_finished = match is_worker {
+                        true => shares_queue || state.consumers.is_left_over(sequence),
+                        false => state.is_finished(sequence),
+                    };
+                    let is_needed = match is_finished {
+                        true => state.keeps_finished(sequence, &subject, Some(id)),
+                        false => {
+                            !ignores_others && state.is_needed(sequence, &subject, Some(id))
+                                || !is_worker && state.is_abandoned(sequence, &subject)
                         }
-                        false => !ignores_others && state.is_needed(sequence, &subject, Some(id)),
                     };
                     if !is_needed {
                         state.remove(env, sequence, RemoveReason::Acked)?;
+                    } else if is_worker {
+                        state.note_finished(sequence, &subject);
                     }
                 }
                 (done, from) = (done + 1, 0);

@@ -138,6 +138,7 @@ impl ReplicatedState {
             Command::Update { .. }
             | Command::Import { .. }
             | Command::RemoveUnneeded
+            | Command::RecordJobs
             | Command::Consumer { .. }
             | Command::QueueConsumer { .. } => None,
         }

@@ -101,7 +101,7 @@ fn make(world: &mut World, config: StreamConfig, archive: &[u8], cut: usize) -> 
     made.map(|()| restore.into_stream())
 }
 
-fn entries(image: &mut Image, stream: &mut Stream) -> Vec<Entry> {
+pub(crate) fn entries(image: &mut Image, stream: &mut Stream) -> Vec<Entry> {
     let mut entries = vec![image.state_entry(1).unwrap()];
     entries.extend((0..image.consumers()).map(|number| image.consumer_entry(number, 1).unwrap()));
     let batch = || Some(image.next_messages(stream, 500).unwrap()).filter(|batch| !batch.is_empty());
@@ -110,7 +110,7 @@ fn entries(image: &mut Image, stream: &mut Stream) -> Vec<Entry> {
     entries
 }
 
-fn pack(entries: &[Entry]) -> Vec<u8> {
+pub(crate) fn pack(entries: &[Entry]) -> Vec<u8> {
     let mut content = MAGIC.to_vec();
     for entry in entries {
         entry.encode_head(&mut content);

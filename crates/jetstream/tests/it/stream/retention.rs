@@ -2,11 +2,11 @@
 
 use api::jetstream::consumer::ConsumerAction;
 use bytes::{Bytes, BytesMut};
-use jetstream::Request;
 use jetstream::command::{Command, commands};
 use jetstream::effect::Effect;
 use jetstream::request::{HealthDetail, Response};
 use jetstream::stream::{Incoming, Input};
+use jetstream::{ClusterVersion, Request};
 use serde_json::{Value, json};
 
 use crate::stream::harness::{Bench, block};
@@ -77,7 +77,8 @@ pub(crate) fn ack_as_source(bench: &mut Bench) {
         Effect::Send(request) => request.reply,
         _ => None,
     });
-    let (subject, headers) = (reply.unwrap(), block(&["Nats-Last-Stream: 3"]));
+    let last = format!("Nats-Last-Stream: {}", bench.stream.state().last_sequence);
+    let (subject, headers) = (reply.unwrap(), block(&[&last]));
     let answer = Incoming { subject: &subject, reply: None, headers: &headers, payload: b"" };
     bench.stream.step(&mut bench.world, &mut bench.effects, Input::FlowControl(answer));
     bench.settle();
@@ -131,6 +132,7 @@ fn only_jobs_that_ran_out_of_deliveries_count_as_exhausted() {
 #[test]
 fn the_acks_in_a_log_from_before_version_4_keep_their_meaning() {
     let mut bench = filled("workqueue");
+    bench.world.limits.cluster_version.set(ClusterVersion::LATEST.minimum());
     put_source(&mut bench, "inbox").unwrap();
     assert_eq!(fetch(&mut bench).len(), 3);
     let logged = bench.log.iter().flat_map(|(_, entry)| commands(entry)).flatten();

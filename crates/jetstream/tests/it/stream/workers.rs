@@ -2,15 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::jetstream::health::Kind;
 use bytes::Bytes;
-use jetstream::Request;
 use jetstream::effect::Effect;
+use jetstream::request::{HealthDetail, Response};
+use jetstream::stream::backup::Image;
+use jetstream::stream::restore::Restore;
 use jetstream::stream::{Incoming, Input};
+use jetstream::{ClusterVersion, Request};
 use serde_json::json;
 
+use crate::snapshot::{entries, pack};
 use crate::stream::harness::Bench;
 use crate::stream::model::Random;
 use crate::stream::retention::{ack_as_source, put, put_source, request};
+
+const ACK_WAIT: i64 = 300_000_000_000;
 
 fn queue(has_source: bool) -> Bench {
     let mut bench = Bench::with(r#""retention":"workqueue""#);
@@ -24,6 +31,7 @@ fn queue(has_source: bool) -> Bench {
 fn assign(bench: &mut Bench, worker: &str, subjects: &[&str]) {
     let filters = Vec::from_iter(subjects.iter().chain([&worker]).map(|own| format!("s.{own}")));
     let mut config = json!({"durable_name": worker, "ack_policy": "explicit", "filter_subjects": filters});
+    config["ack_wait"] = ACK_WAIT.into();
     if worker == "fair" {
         config["fairness_key"] = "subject".into();
     }
@@ -60,6 +68,182 @@ fn answer(bench: &mut Bench, job: &[u8], body: &str) {
 
 fn delete(bench: &mut Bench, worker: &str) {
     request(bench, Request::DeleteConsumer { consumer: worker.into() }).unwrap();
+}
+
+/// The source connects again, and copies what it lacks.
+fn copy(bench: &mut Bench) {
+    bench.world.interest.retain(|subject| subject == b"p");
+    put_source(bench, &format!("inbox.{}.{}", bench.world.now, bench.log.len())).unwrap();
+    let (source, store) = (bench.stream.consumer("m").unwrap(), bench.stream.store());
+    let is_stored = |job| store.subject_of(job).unwrap().is_some();
+    if (1..=store.state().last_sequence).any(|job| is_stored(job) && source.needs(job, b"s.x")) {
+        ack_as_source(bench);
+    }
+}
+
+/// A new stream from a backup of this one.
+fn restored(bench: &mut Bench) -> Bench {
+    let mut image = Image::new(&mut bench.stream, true).unwrap();
+    let archive = pack(&entries(&mut image, &mut bench.stream));
+    let mut new = Bench::follower(bench.config.clone());
+    new.world.now = bench.world.now;
+    let mut restore = Restore::new(new.stream, 1 << 20);
+    restore.push(&archive);
+    while restore.advance(&mut new.world).unwrap() {}
+    restore.finish(&mut new.world).unwrap();
+    new.stream = restore.into_stream();
+    new.checkpoint();
+    new.stream.lead(&mut new.world, &mut new.effects);
+    new.settle();
+    new
+}
+
+fn stored(bench: &Bench) -> Vec<u64> {
+    let store = bench.stream.store();
+    (1..=store.state().last_sequence).filter(|job| store.subject_of(*job).unwrap().is_some()).collect()
+}
+
+fn reports_no_readers(bench: &mut Bench) -> bool {
+    let info = Box::new(Request::StreamInfo(Default::default()));
+    bench.request(Request::WithHealth(info, HealthDetail::Own));
+    let health = bench.settle().into_iter().find_map(|effect| match effect {
+        Effect::Reply(_, Ok(Response::StreamPage { info, .. })) => info.health,
+        _ => None,
+    });
+    health.unwrap().problems.iter().any(|problem| problem.kind == Kind::NoReaders)
+}
+
+/// A queue with a source, in which `first` has finished job 2 of three.
+fn with_a_finished_job() -> Bench {
+    let mut bench = queue(true);
+    assign(&mut bench, "first", &["x"]);
+    publish(&mut bench, &["x"; 3]);
+    let jobs = fetch(&mut bench, "first", 2);
+    answer(&mut bench, &jobs[&2], "+ACK");
+    bench
+}
+
+#[test]
+fn a_finished_job_that_waits_for_its_copy_outlasts_its_worker_a_restart_and_a_restore() {
+    let events: [fn(&mut Bench); 3] = [
+        |_| {},
+        |bench| {
+            bench.checkpoint();
+            bench.restart();
+        },
+        |bench| *bench = restored(bench),
+    ];
+    for event in events {
+        let mut bench = with_a_finished_job();
+        delete(&mut bench, "first");
+        event(&mut bench);
+        assign(&mut bench, "next", &["x"]);
+        assert_eq!((sequences(&mut bench, "next"), stored(&bench)), (vec![1, 3], vec![1, 2, 3]));
+        request(&mut bench, Request::ResetConsumer { consumer: "next".into(), sequence: 1 }).unwrap();
+        assert_eq!(sequences(&mut bench, "next"), [1, 3]);
+        copy(&mut bench);
+        assert_eq!(stored(&bench), [1, 3]);
+        assert_eq!(bench.replayed().view().digest(), bench.stream.view().digest());
+    }
+}
+
+#[test]
+fn a_finished_job_leaves_when_its_source_is_removed_or_narrowed_during_a_move() {
+    for is_removed in [true, false] {
+        let mut bench = with_a_finished_job();
+        assign(&mut bench, "first", &[]);
+        if is_removed {
+            delete(&mut bench, "m");
+        } else {
+            let source = json!({"name": "m", "direct": true, "sourcing": true, "deliver_subject": "i", "filter_subject": "s.y"});
+            put(&mut bench, source).unwrap();
+        }
+        assert_eq!(stored(&bench), [1, 3]);
+        assign(&mut bench, "next", &["x"]);
+        assert_eq!(sequences(&mut bench, "next"), [3]);
+    }
+}
+
+#[test]
+fn the_jobs_that_were_finished_before_the_finalization_stay_finished() {
+    let mut bench = queue(false);
+    bench.world.limits.cluster_version.set(ClusterVersion::LATEST.minimum());
+    put_source(&mut bench, "inbox").unwrap();
+    assign(&mut bench, "first", &["x"]);
+    publish(&mut bench, &["x"; 3]);
+    let jobs = fetch(&mut bench, "first", 2);
+    answer(&mut bench, &jobs[&2], "+ACK");
+    let mut logged = bench.log.iter().flat_map(|(_, entry)| jetstream::command::commands(entry));
+    assert!(logged.all(|command| command.unwrap().feature().is_none()));
+    drop(logged);
+
+    bench.world.limits.cluster_version.set(ClusterVersion::LATEST);
+    delete(&mut bench, "first");
+    assign(&mut bench, "next", &["x"]);
+    assert_eq!(sequences(&mut bench, "next"), [1, 3]);
+}
+
+#[test]
+fn a_copy_removes_no_waiting_job_between_the_steps_of_a_move() {
+    for is_deleted in [false, true] {
+        let mut bench = with_a_finished_job();
+        assign(&mut bench, "next", &[]);
+        if is_deleted {
+            delete(&mut bench, "first");
+        } else {
+            assign(&mut bench, "first", &[]);
+        }
+        // No worker has ever read `y`, so its messages are only for the source.
+        publish(&mut bench, &["x", "y"]);
+        bench = restored(&mut bench);
+        copy(&mut bench);
+        assert_eq!((stored(&bench), reports_no_readers(&mut bench)), (vec![1, 3, 4], true));
+        assign(&mut bench, "next", &["x"]);
+        assert_eq!(sequences(&mut bench, "next"), [1, 3, 4][usize::from(!is_deleted)..]);
+        assert!(!reports_no_readers(&mut bench));
+    }
+}
+
+#[test]
+fn a_queue_without_workers_drains_into_its_source_but_keeps_the_jobs_that_the_last_one_left() {
+    let mut bench = queue(true);
+    publish(&mut bench, &["x"; 2]);
+    assert!(!reports_no_readers(&mut bench));
+    copy(&mut bench);
+    assert_eq!(bench.stream.state().messages, 0);
+
+    let mut bench = with_a_finished_job();
+    delete(&mut bench, "first");
+    publish(&mut bench, &["x"; 2]);
+    copy(&mut bench);
+    assert_eq!(stored(&bench), [1, 3]);
+}
+
+#[test]
+fn a_source_takes_over_a_workers_subject_once_its_consumer_has_been_deleted() {
+    let mut bench = queue(true);
+    assign(&mut bench, "first", &["x"]);
+    assign(&mut bench, "first", &[]);
+    publish(&mut bench, &["x"]);
+    copy(&mut bench);
+    assert_eq!(stored(&bench), [1]);
+    delete(&mut bench, "m");
+    publish(&mut bench, &["x"]);
+    copy(&mut bench);
+    assert_eq!(bench.stream.state().messages, 0);
+}
+
+#[test]
+fn a_queue_that_remembers_too_many_subjects_keeps_the_jobs_of_all() {
+    for (count, kept) in [(1023, vec![1]), (1024, vec![1, 2])] {
+        let (mut bench, subjects) = (queue(true), Vec::from_iter((0..count).map(|own| own.to_string())));
+        assign(&mut bench, "next", &[]);
+        assign(&mut bench, "first", &Vec::from_iter(subjects.iter().map(String::as_str)));
+        delete(&mut bench, "first");
+        publish(&mut bench, &["0", "y"]);
+        copy(&mut bench);
+        assert_eq!(stored(&bench), kept);
+    }
 }
 
 #[test]
@@ -184,12 +368,27 @@ fn a_worker_that_keeps_an_order_begins_with_the_jobs_in_flight() {
     }
 }
 
+/// Lets something happen to a queue with a source while a subject has no worker.
+fn disturb(bench: &mut Bench, random: &mut Random, subject: &str) {
+    publish(bench, &[subject]);
+    match random.below(6) {
+        0 | 1 => copy(bench),
+        2 => *bench = restored(bench),
+        3 => {
+            delete(bench, "m");
+            put_source(bench, "inbox").unwrap();
+        }
+        _ => {}
+    }
+}
+
 #[test]
 fn each_job_is_finished_once_through_any_moves_of_its_subject() {
     const WORKERS: [&str; 3] = ["one", "two", "fair"];
     const SUBJECTS: [&str; 4] = ["a", "b", "c", "d"];
     for seed in 0..60 {
-        let (mut bench, mut random) = (queue(seed % 2 == 0), Random(0x9e37_79b9_7f4a_7c15 ^ seed));
+        let has_source = seed % 3 > 0;
+        let (mut bench, mut random) = (queue(has_source), Random(0x9e37_79b9_7f4a_7c15 ^ seed));
         let mut owners = [0; SUBJECTS.len()];
         let mut running = BTreeMap::<u64, (usize, Bytes)>::new();
         let mut finished = BTreeSet::new();
@@ -205,9 +404,9 @@ fn each_job_is_finished_once_through_any_moves_of_its_subject() {
             let is_draining = step >= 300;
             if step == 302 {
                 // A new leader may wait for the ack wait of a job that has got a NAK.
-                bench.pass(60_000_000_000);
+                bench.pass(2 * ACK_WAIT);
             }
-            match if is_draining { 3 + step % 2 * 3 } else { random.below(14) } {
+            match if is_draining { 3 + step % 2 * 3 } else { random.below(18) } {
                 0..3 => publish(&mut bench, &[SUBJECTS[subject]]),
                 3..6 => {
                     for (job, reply) in fetch(&mut bench, WORKERS[worker], if is_draining { 100 } else { 2 })
@@ -228,7 +427,11 @@ fn each_job_is_finished_once_through_any_moves_of_its_subject() {
                 }
                 10 | 11 => {
                     let previous = std::mem::replace(&mut owners[subject], worker);
-                    [previous, worker].into_iter().for_each(|own| apply_filter(&mut bench, &owners, own));
+                    apply_filter(&mut bench, &owners, previous);
+                    if has_source {
+                        disturb(&mut bench, &mut random, SUBJECTS[subject]);
+                    }
+                    apply_filter(&mut bench, &owners, worker);
                 }
                 12 if seed % 4 == 1 => {
                     let reset = Request::ResetConsumer { consumer: WORKERS[worker].into(), sequence: 1 };
@@ -238,7 +441,16 @@ fn each_job_is_finished_once_through_any_moves_of_its_subject() {
                 12 => {
                     delete(&mut bench, WORKERS[worker]);
                     running.retain(|_, (holder, _)| *holder != worker);
+                    if has_source {
+                        disturb(&mut bench, &mut random, SUBJECTS[subject]);
+                    }
                     apply_filter(&mut bench, &owners, worker);
+                }
+                13 | 14 if has_source => copy(&mut bench),
+                15 => {
+                    bench.checkpoint();
+                    bench.restart();
+                    bench.settle();
                 }
                 _ => {
                     bench.stream.follow(&mut bench.world, &mut bench.effects);
@@ -248,6 +460,10 @@ fn each_job_is_finished_once_through_any_moves_of_its_subject() {
             }
         }
         assert_eq!(finished.len() as u64, bench.stream.state().last_sequence, "seed {seed}");
+        if has_source {
+            copy(&mut bench);
+        }
+        assert_eq!(bench.stream.state().messages, 0, "seed {seed}");
         assert_eq!(bench.replayed().view().digest(), bench.stream.view().digest(), "seed {seed}");
     }
 }

@@ -9,8 +9,6 @@ mod redelivery;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::jetstream::consumer::AckPolicy;
-use api::jetstream::stream::Retention;
 use store::Timestamp;
 use store::stream::{Message, Removed};
 
@@ -31,6 +29,7 @@ use crate::consumer::state::passed::{Advance, Passed};
 use crate::consumer::state::progress::{Holder, InitialValues, State};
 use crate::consumer::state::replays::{ALIAS, ReplayChange};
 use crate::consumer::state::report::Report;
+use crate::consumer::state::settings::is_queue_worker;
 use crate::consumer::state::update::Update;
 use crate::consumer::subjects::AckTokens;
 use crate::version::Feature;
@@ -153,19 +152,12 @@ impl WorkingCopy {
         }
         let State { delivered, parked, initial, .. } = &self.state;
         let in_order = parked.first().map_or(delivered.stream, |first| delivered.stream.min(first - 1));
-        let (reach, advance) = match self.is_queue_worker(ctx) {
+        let (reach, advance) = match is_queue_worker(&self.definition.config, ctx.facts.config.retention) {
             true => (0, Advance::Never),
             false => (in_order.max(initial.as_ref().map_or(0, |own| own.up_to)), Advance::Always),
         };
         self.state.passed = Some(Box::new(Passed::new(reach, advance)));
         self.journal.record(Operation::Remember { reach, advance }, ctx.now());
-    }
-
-    /// Whether it runs the jobs of a work queue, unlike the consumer of a mirror or source.
-    pub(super) fn is_queue_worker(&self, ctx: &Context<'_>) -> bool {
-        ctx.facts.config.retention == Retention::WorkQueue
-            && self.definition.settings.ack == AckPolicy::Explicit
-            && !self.definition.config.is_internal()
     }
 
     /// Drops stale deadlines before a round of deliveries.

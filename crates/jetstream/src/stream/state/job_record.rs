@@ -1,0 +1,177 @@
+//! Tells the finished jobs of a work queue from the others while a mirror or source, a *copier*, reads it too.
+//!
+//! A job leaves the queue once a worker has finished it and every copier has it. A copier's ack finishes only the messages
+//! that are no jobs: those of a subject that no worker has read, and those that arrive while the queue has no worker.
+
+use std::collections::BTreeSet;
+
+use api::jetstream::consumer::ConsumerConfig;
+use api::jetstream::stream::Retention;
+use codec::{Put, Reader};
+use store::stream::Error as StoreError;
+
+use super::steps::Progress;
+use super::{Env, Outcome, ReplicatedState};
+use crate::consumer::{Consumer, RemoveReason, Sequences};
+
+/// With more abandoned filters, every subject counts as abandoned.
+const ABANDONED_MAX: usize = 1024;
+const ALL_SUBJECTS: &str = ">";
+
+/// It begins with [`Command::RecordJobs`](crate::command::Command::RecordJobs), or with a restore.
+#[derive(Debug, Default)]
+pub(crate) struct JobRecord {
+    /// The finished jobs that are kept for a copier.
+    finished: Sequences,
+    /// The filters that workers have given up since the queue last had no copier.
+    abandoned: BTreeSet<String>,
+    /// The stream's last sequence when a worker last gave up its filters.
+    abandoned_at: u64,
+    is_saved: bool,
+}
+
+impl JobRecord {
+    pub(super) fn finished(&self) -> &Sequences {
+        &self.finished
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.finished.bytes() + self.abandoned.len() * 2 * size_of::<String>()
+    }
+
+    /// Follows the removal of a message.
+    pub(super) fn removed(&mut self, job: u64) {
+        self.is_saved &= !self.finished.remove(job);
+    }
+
+    /// Follows the removal of all messages up to this one.
+    pub(super) fn purged(&mut self, up_to: u64) {
+        self.finished.remove_up_to(up_to);
+        self.is_saved = false;
+    }
+
+    /// The checkpoint item, if it has changed since the last call.
+    pub(super) fn changes(&mut self) -> Option<Vec<u8>> {
+        (!std::mem::replace(&mut self.is_saved, true)).then(|| self.encode())
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.finished.encode(&mut out);
+        out.put_varint(self.abandoned_at);
+        self.abandoned.iter().for_each(|filter| out.put_string(filter.as_bytes()));
+        out
+    }
+
+    /// Leaves out the sequences after `last`, which the stream will use again.
+    pub(crate) fn decode(bytes: &[u8], last: u64) -> Option<Box<Self>> {
+        let reader = &mut Reader::new(bytes);
+        let (mut finished, abandoned_at) = (Sequences::decode(reader)?, reader.varint().ok()?.min(last));
+        if finished.range(last + 1..=u64::MAX).next().is_some() {
+            finished = finished.range(0..=last).collect();
+        }
+        let mut abandoned = BTreeSet::new();
+        while !reader.is_empty() {
+            let filter = reader.string().ok().filter(|own| subject::is_valid(own))?;
+            abandoned.insert(str::from_utf8(filter).ok()?.to_owned());
+        }
+        (abandoned.len() <= ABANDONED_MAX)
+            .then(|| Box::new(Self { finished, abandoned, abandoned_at, is_saved: false }))
+    }
+}
+
+impl ReplicatedState {
+    /// Whether it is a work queue that has no record yet. The workers of a staged one may be yet to come.
+    #[inline]
+    pub(crate) fn lacks_job_record(&self) -> bool {
+        self.config().retention == Retention::WorkQueue && self.job_record.is_none() && !self.rules.is_staged
+    }
+
+    /// Begins the record with the jobs that a worker has passed and only a copier needs.
+    pub(super) fn record_jobs(&mut self, env: &mut Env<'_>) -> Result<Outcome, StoreError> {
+        if self.job_record.is_some() {
+            return Ok(Outcome::Noted);
+        }
+        self.job_record = Some(Box::default());
+        let (workers, copiers): (Vec<_>, Vec<_>) = self.consumers.iter().partition(|own| self.is_worker(own));
+        let first = copiers.into_iter().map(Consumer::first_needed).min().unwrap_or(u64::MAX);
+        let passed =
+            |own: &Consumer| (own.filter().clone(), first..=own.committed().state().delivered.stream);
+        for (filter, range) in Vec::from_iter(workers.into_iter().map(passed).filter(|own| !own.1.is_empty()))
+        {
+            self.remove_matching(env, filter, range, |state, job, subject| {
+                if !state.consumers.needs_work(job, subject) {
+                    state.note_finished(job, subject);
+                }
+                false
+            })?;
+        }
+        Ok(Outcome::Noted)
+    }
+
+    /// Records a job that stays in the queue after a worker's ack.
+    pub(super) fn note_finished(&mut self, job: u64, subject: &[u8]) {
+        if let Some(record) = self.job_record.as_mut().filter(|_| self.consumers.needs_copy(job, subject)) {
+            record.is_saved &= !record.finished.insert(job);
+        }
+    }
+
+    pub(super) fn is_finished(&self, job: u64) -> bool {
+        self.job_record.as_ref().is_some_and(|record| record.finished.contains(job))
+    }
+
+    /// Whether an unfinished message is a job, even if no worker's filter matches it now.
+    pub(crate) fn is_abandoned(&self, sequence: u64, subject: &[u8]) -> bool {
+        self.job_record.as_ref().is_some_and(|record| {
+            (self.consumers.counted() > 0 || sequence <= record.abandoned_at)
+                && record.abandoned.iter().any(|filter| subject::matches(subject, filter.as_bytes()))
+        })
+    }
+
+    /// Follows a worker's change of filters. It has no `old` ones if it is new, and no `new` ones if it is deleted.
+    pub(super) fn note_filters(&mut self, old: Option<&ConsumerConfig>, new: Option<&ConsumerConfig>) {
+        let Some(record) = self.job_record.as_mut().filter(|_| self.consumers.has_copiers()) else { return };
+        if let Some(old) = old {
+            record.abandoned.extend(filters(old).map(str::to_owned));
+            record.abandoned_at = self.store.state().last_sequence;
+        }
+        new.into_iter().flat_map(filters).for_each(|filter| _ = record.abandoned.remove(filter));
+        if record.abandoned.len() > ABANDONED_MAX {
+            record.abandoned = [ALL_SUBJECTS.to_owned()].into();
+        }
+        record.is_saved = false;
+    }
+
+    /// Removes the finished jobs that were kept only for a copier that is deleted or has a narrower filter.
+    pub(super) fn remove_copied(&mut self, env: &mut Env<'_>) -> Result<(), StoreError> {
+        let Some(record) = &mut self.job_record else { return Ok(()) };
+        if !self.consumers.has_copiers() {
+            (record.abandoned, record.is_saved) = (BTreeSet::new(), false);
+        }
+        let mut from = 0;
+        self.in_steps(env, move |state, env| {
+            while let Some(job) =
+                state.job_record.as_ref().and_then(|own| own.finished.range(from..=u64::MAX).next())
+            {
+                if !state.steps.take(&*state.store) {
+                    return Ok(Progress::Paused);
+                }
+                let subject = state.store.subject_of(job)?;
+                if !subject.is_some_and(|subject| state.keeps_finished(job, &subject, None)) {
+                    state.remove(env, job, RemoveReason::Acked)?;
+                }
+                from = job + 1;
+            }
+            Ok(Progress::Done)
+        })
+    }
+
+    /// Whether a finished job has to stay. The dead letters of the consumer `except` do not count.
+    pub(super) fn keeps_finished(&self, job: u64, subject: &[u8], except: Option<u64>) -> bool {
+        self.dead_letters.is_held(job, except) || self.consumers.needs_copy(job, subject)
+    }
+}
+
+fn filters(config: &ConsumerConfig) -> impl Iterator<Item = &str> {
+    config.filters().iter().map(String::as_str).chain(config.filters().is_empty().then_some(ALL_SUBJECTS))
+}
