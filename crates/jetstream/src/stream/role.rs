@@ -91,7 +91,7 @@ impl Stream {
     pub fn delete(&mut self, outside: &mut dyn Outside, effects: &mut Effects) {
         let mut ctx = self.context(outside, effects);
         let (consumers, mut ctx) = ctx.consumers();
-        consumers.delete_all(&mut ctx);
+        consumers.shut_all(&mut ctx);
         if let Some((leader, mut ctx)) = self.as_leader(outside, effects) {
             leader.remove_sources(&mut ctx);
         }

@@ -620,8 +620,8 @@ impl Consumers {
         self.touched.clear();
     }
 
-    /// Removes all consumers because the stream is deleted. The leader publishes advisories.
-    pub(crate) fn delete_all(&mut self, ctx: &mut Context<'_>) {
+    /// Ends all consumers because the stream is deleted. The leader publishes advisories. They are freed with the stream.
+    pub(crate) fn shut_all(&mut self, ctx: &mut Context<'_>) {
         for slot in self.slots.values_mut() {
             slot.consumer.shut(ctx);
             // In a cluster the stream's advisory stands for its consumers, as on nats-server.
@@ -629,7 +629,6 @@ impl Consumers {
                 slot.consumer.advise_action(ctx, Action::Delete);
             }
         }
-        ctx.effects.push(Effect::Free(Box::new(std::mem::take(self))));
     }
 
     /// Tells waiting clients that the server is shutting down.

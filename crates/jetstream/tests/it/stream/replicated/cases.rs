@@ -212,7 +212,7 @@ fn usage_moves_to_a_reloaded_account_and_is_refunded_silently() {
             (0, 1_000 + 3 * 68, 6)
         );
         end(&mut replica.stream, &mut replica.world, &mut replica.effects);
-        assert!(replica.settle().iter().all(|effect| matches!(effect, Effect::Free(_))));
+        assert!(replica.settle().is_empty());
         assert_eq!((new.used(Storage::File), new.consumers()), (1_000, 5));
         assert_eq!(replica.world.limits.server_usage.used.get(Storage::File), 0);
     }
