@@ -114,6 +114,13 @@ pub enum Request {
         /// The letters' replay ids.
         ids: Vec<String>,
     },
+    /// Tells a consumer that some of its dead letters were deleted without a replay.
+    DismissLetters {
+        /// The consumer's name.
+        consumer: Box<str>,
+        /// The number of letters.
+        count: u64,
+    },
     /// `STREAM.IMPORT`.
     Import {
         /// The change.

@@ -29,6 +29,8 @@ pub enum Feature {
     LostSubjects,
     /// Records of where a memory stream's log ended at a clean stop.
     FinalLogs,
+    /// Discards of dead letters that tell the letters' consumers.
+    DismissedLetters,
     /// Work queues that record the finished jobs which they keep for a mirror or source.
     JobRecords,
     /// Records of whether a server was offline at its removal.
@@ -50,6 +52,7 @@ impl Feature {
             | Self::BackupClaims
             | Self::LostSubjects
             | Self::FinalLogs
+            | Self::DismissedLetters
             | Self::JobRecords
             | Self::OfflineRemovals
             | Self::PassedJobs

@@ -29,6 +29,8 @@ pub(crate) enum Step {
     Delete,
     /// Lets a consumer drop its receipts for these replay ids.
     Settle(Origin, Vec<String>),
+    /// Tells a consumer that so many of its letters were discarded or republished. It needs `Feature::DismissedLetters`.
+    Dismiss(Origin, u64),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -52,7 +54,12 @@ impl LetterBatch {
     /// The stream whose leader takes the next step.
     pub(crate) fn next_stream(&self) -> &str {
         match self.steps.front() {
-            Some(Step::Open(origin) | Step::Return(origin, _) | Step::Settle(origin, _)) => &origin.stream,
+            Some(
+                Step::Open(origin)
+                | Step::Return(origin, _)
+                | Step::Settle(origin, _)
+                | Step::Dismiss(origin, _),
+            ) => &origin.stream,
             Some(Step::Scan | Step::Delete) | None => &self.holder,
         }
     }

@@ -105,15 +105,10 @@ fn check_losses(found: &mut Found<'_>, info: &ConsumerInfo, health: &ConsumerHea
             format!("Cannot store {} on {subject}: {reason}.", messages(dead.pending)),
         );
     }
-    if dead.stored > dead.replayed {
-        found.add(
-            severity(dead_lettered, Warning),
-            Kind::DeadLetters,
-            format!(
-                "Gave up on {}, with dead letters on {subject}. Discarding those does not change this count.",
-                messages(dead.stored - dead.replayed)
-            ),
-        );
+    if let left @ 1.. = dead.stored.saturating_sub(dead.replayed + facts.dismissed_letters) {
+        let detail =
+            format!("Gave up on {}, with dead letters on {subject}. Replay or discard them.", messages(left));
+        found.add(severity(dead_lettered, Warning), Kind::DeadLetters, detail);
     }
 }
 

@@ -65,6 +65,8 @@ pub(crate) struct ConsumerFacts {
     pub(crate) is_retrying: bool,
     /// Exhausted messages are still in the stream.
     pub(crate) holds_exhausted: bool,
+    /// The dead letters that were discarded or republished.
+    pub(crate) dismissed_letters: u64,
     /// The stream keeps only unfinished work.
     pub(crate) is_queue: bool,
 }

@@ -177,6 +177,38 @@ async fn filters_select_what_is_listed_replayed_and_discarded() {
 }
 
 #[tokio::test]
+async fn a_consumer_warns_only_of_the_letters_that_are_left() {
+    let Some((server, mut js)) = failed_queue(4).await else { return };
+    let warning = async |js: &mut JetStream| {
+        let answer = js.ok("PROBLEMS", Value::Null).await;
+        let mut problems = answer["problems"].as_array().into_iter().flatten();
+        let detail = problems.find(|own| own["kind"] == "DeadLetters").map(|own| own["detail"].to_string());
+        detail.and_then(|text| text.split(' ').find_map(|word| word.parse::<u64>().ok()))
+    };
+    // A copy of a letter is discarded too, and must not hide a later one.
+    let original = [("Stream", "WORK"), ("Consumer", "w"), ("Subject", "work.0")];
+    let names = original.map(|(name, _)| format!("Nats-Dead-Letter-{name}"));
+    js.publish_with("DEAD", &[0, 1, 2].map(|at| (&*names[at], original[at].1)), "copy").await;
+    for (arguments, left) in [
+        ("count DEAD", Some(4)),
+        ("discard DEAD --force --limit 1", Some(3)),
+        ("replay DEAD --limit 1", Some(2)),
+        ("replay DEAD --republish --limit 1", Some(1)),
+        ("discard DEAD --force", None),
+    ] {
+        expect(&server, arguments, 0, "dead letter").await;
+        assert_eq!(warning(&mut js).await, left, "{arguments}");
+    }
+    fail(&mut js, "WORK", 2).await;
+    assert_eq!(warning(&mut js).await, Some(2));
+
+    js.ok("CONSUMER.RESET.WORK.w", Value::Null).await;
+    js.publish("work.0", "job").await;
+    fail(&mut js, "WORK", 1).await;
+    assert_eq!(warning(&mut js).await, Some(1));
+}
+
+#[tokio::test]
 async fn a_republish_that_is_killed_with_its_server_stores_each_job_once() {
     const JOBS: usize = 600;
     let Some((mut server, mut js)) = failed_queue(JOBS).await else { return };

@@ -83,6 +83,14 @@ pub(super) fn settle(
     answer_after_commit(proposer, token, Response::Done)
 }
 
+/// `Request::DismissLetters`. Only the consumer's health depends on it, so the answer does not wait for the commit.
+pub(super) fn dismiss(ctx: &Context<'_>, proposer: &mut Proposer, name: &str, count: u64) -> Handled {
+    if let Some(id) = ctx.state.consumers.find(name) {
+        proposer.tallies.count_dismissed(ctx, id, count);
+    }
+    Ok(Some(Response::Done))
+}
+
 fn propose(ctx: &mut Context<'_>, proposer: &mut Proposer, id: Option<u64>, change: &ReplayChange) {
     if let Some(id) = id.filter(|_| *change != ReplayChange::default()) {
         proposer.propose_consumer_change(ctx, &Command::Replay { id, change: &change.encode() }, None);

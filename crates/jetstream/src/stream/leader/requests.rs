@@ -132,6 +132,7 @@ impl Leader {
             Request::ReplayEpoch { consumer } => replay::epoch(ctx, &consumer),
             Request::ReturnLetters(request) => replay::take_back(ctx, proposer, token, &request),
             Request::SettleReplay { consumer, ids } => replay::settle(ctx, proposer, token, &consumer, &ids),
+            Request::DismissLetters { consumer, count } => replay::dismiss(ctx, proposer, &consumer, count),
             Request::Import { import, payload_max } => {
                 let proposed =
                     import::handle(ctx, proposer, &mut self.import_parts, token, *import, payload_max);

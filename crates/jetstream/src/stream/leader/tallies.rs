@@ -39,6 +39,20 @@ impl Tallies {
         self.changed.losses.entry(id).or_default().insert(loss, tally);
     }
 
+    /// Counts discarded or republished dead letters. Those beyond the consumer's own must not hide its later ones.
+    pub(super) fn count_dismissed(&mut self, ctx: &Context<'_>, id: u64, count: u64) {
+        let Some(state) = ctx.state.consumers.get(id).map(|own| own.committed().state()) else { return };
+        let Some(log) = &state.dead_letters else { return };
+        let unreplayed = (log.stored + log.open.len() as u64).saturating_sub(log.replays.count);
+        let total = self
+            .changed
+            .dismissed_letters(&ctx.state.notes, id, state.generation)
+            .saturating_add(count)
+            .min(unreplayed);
+        self.changed.dismissed.insert(id, (state.generation, total));
+        self.schedule(ctx);
+    }
+
     /// Adds the unprocessed messages that have left the stream since the last call.
     #[inline]
     pub(super) fn count_unprocessed(&mut self, ctx: &Context<'_>) {
@@ -82,6 +96,9 @@ impl Tallies {
         self.changed.losses.retain(|id, losses| {
             losses.retain(|loss, tally| committed.loss(*id, *loss) != Some(*tally));
             !losses.is_empty() && ctx.state.consumers.get(*id).is_some()
+        });
+        self.changed.dismissed.retain(|id, own| {
+            committed.dismissed.get(id) != Some(own) && ctx.state.consumers.get(*id).is_some()
         });
         // Rejections must not use up the space that deletions need.
         let is_full = ctx.limits().server_usage.is_disk_full.load(std::sync::atomic::Ordering::Relaxed);

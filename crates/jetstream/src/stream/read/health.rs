@@ -26,8 +26,11 @@ pub(super) fn of_consumer(
     let id = ctx.state.consumers.find(&info.name)?;
     let [removed_unread, exhausted, dead_lettered, terminated] = Loss::ALL
         .map(|loss| unlogged.loss(id, loss).or_else(|| ctx.state.notes.loss(id, loss)).unwrap_or_default());
+    let generation = ctx.state.consumers.get(id)?.committed().state().generation;
+    let dismissed_letters = unlogged.dismissed_letters(&ctx.state.notes, id, generation);
     ctx.call_consumer(id, |consumer, ctx| {
-        let (mut health, facts) = consumer.on_leader(|leader| leader.health(ctx, info));
+        let (mut health, mut facts) = consumer.on_leader(|leader| leader.health(ctx, info));
+        facts.dismissed_letters = dismissed_letters;
         if let Some(jobs) = health.jobs.as_mut().filter(|_| is_detailed) {
             consumer.on_leader(|leader| leader.add_details(jobs));
         }

@@ -30,6 +30,9 @@ pub(crate) struct Notes {
     pub(crate) rejected: Option<Box<(Tally, String)>>,
     /// By consumer id.
     pub(crate) losses: BTreeMap<u64, BTreeMap<Loss, Tally>>,
+    /// By consumer id: its generation, and the dead letters that were discarded or republished in it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) dismissed: BTreeMap<u64, (u64, u64)>,
     /// Jobs and dead letters that limits have removed while no consumer read their subject.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) removed: Option<Box<Tally>>,
@@ -80,6 +83,12 @@ impl Notes {
         self.losses.get(&id)?.get(&loss).copied()
     }
 
+    /// A consumer's discarded and republished dead letters since its last reset, from these changes or else from `committed`.
+    pub(crate) fn dismissed_letters(&self, committed: &Self, id: u64, generation: u64) -> u64 {
+        let noted = self.dismissed.get(&id).or_else(|| committed.dismissed.get(&id));
+        noted.filter(|own| own.0 == generation).map_or(0, |own| own.1)
+    }
+
     pub(crate) fn merge(&mut self, changed: Self, consumers: &Consumers) {
         self.rejected = changed.rejected.or_else(|| self.rejected.take());
         self.removed = changed.removed.or_else(|| self.removed.take());
@@ -92,6 +101,10 @@ impl Notes {
                 .into_iter()
                 .for_each(|(id, losses)| self.losses.entry(id).or_default().extend(losses));
             self.losses.retain(|id, _| consumers.get(*id).is_some());
+        }
+        if !changed.dismissed.is_empty() {
+            self.dismissed.extend(changed.dismissed);
+            self.dismissed.retain(|id, _| consumers.get(*id).is_some());
         }
         self.receipts.extend(changed.receipts);
         for new in changed.replayed {
@@ -106,6 +119,7 @@ impl Notes {
     pub(crate) fn encode(&self) -> Option<Bytes> {
         let is_empty = self.rejected.is_none()
             && self.losses.is_empty()
+            && self.dismissed.is_empty()
             && self.removed.is_none()
             && self.unwanted.is_none()
             && self.letter_subjects.is_empty()

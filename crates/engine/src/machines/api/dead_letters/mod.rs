@@ -16,7 +16,7 @@ use super::context::{Ctx, plain_info};
 use crate::base::host::Outgoing;
 use crate::peer::letter_batch::{LetterBatch, Step};
 use crate::peer::request::Stage;
-use scan::Scan;
+use scan::{Scan, dismissal};
 
 pub(super) fn begin(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
     match validate(&ctx, name) {
@@ -87,6 +87,9 @@ pub(super) fn take_step(ctx: Ctx, outgoing: &mut Outgoing, mut batch: Box<Letter
         Some(Step::Settle(origin, ids)) => {
             Request::SettleReplay { consumer: origin.consumer.as_str().into(), ids: ids.clone() }
         }
+        Some(Step::Dismiss(origin, count)) => {
+            Request::DismissLetters { consumer: origin.consumer.as_str().into(), count: *count }
+        }
     };
     let stream = ctx.stream(batch.next_stream()).ok();
     let Some(stream) = stream.filter(|own| *own.name != *batch.holder || own.group == batch.group) else {
@@ -99,7 +102,7 @@ pub(super) fn take_step(ctx: Ctx, outgoing: &mut Outgoing, mut batch: Box<Letter
             read_next(ctx, outgoing, scan);
         }
         Ok(response) => {
-            record(&mut batch, response);
+            record(&ctx, &mut batch, response);
             proceed(ctx, outgoing, batch);
         }
         Err(error) => fail(ctx, outgoing, *batch, error),
@@ -108,7 +111,10 @@ pub(super) fn take_step(ctx: Ctx, outgoing: &mut Outgoing, mut batch: Box<Letter
 
 /// Reads one message at a time, so the shard serves its other streams between them, and never waits for the disk.
 fn read_next(ctx: Ctx, outgoing: &mut Outgoing, mut scan: Scan) {
-    let Some(get) = scan.next_get(&ctx) else { return proceed(ctx, outgoing, scan.finish()) };
+    let Some(get) = scan.next_get(&ctx) else {
+        let batch = scan.finish(&ctx);
+        return proceed(ctx, outgoing, batch);
+    };
     ctx.glance(scan.group(), Request::GetMessage(Box::new(get)), |ctx, outgoing, result| {
         match result {
             Ok(Response::Message(message)) => scan.examine(&ctx, *message),
@@ -122,7 +128,7 @@ fn read_next(ctx: Ctx, outgoing: &mut Outgoing, mut scan: Scan) {
 }
 
 /// Ends the current step with its stream's response.
-fn record(batch: &mut LetterBatch, response: Response) {
+fn record(ctx: &Ctx, batch: &mut LetterBatch, response: Response) {
     match (batch.steps.pop_front(), response) {
         (Some(Step::Open(origin)), Response::ReplayEpoch(epoch)) => batch.epochs.push((origin, epoch)),
         (Some(Step::Return(origin, request)), Response::Returned(results)) => {
@@ -139,6 +145,8 @@ fn record(batch: &mut LetterBatch, response: Response) {
             }
             if batch.action == Action::Replay && !ids.is_empty() {
                 batch.steps.push_back(Step::Settle(origin, ids));
+            } else {
+                batch.steps.extend(dismissal(ctx, origin, ids.len() as u64));
             }
         }
         (_, Response::Purged(count)) => batch.page.count = count,
@@ -156,8 +164,8 @@ fn proceed(ctx: Ctx, outgoing: &mut Outgoing, batch: Box<LetterBatch>) {
 /// Answers a request whose current step has failed.
 pub(super) fn fail(ctx: Ctx, outgoing: &mut Outgoing, batch: LetterBatch, error: ApiError) {
     let result = match batch.steps.front() {
-        // The work is done, and a receipt that stays does no harm.
-        Some(Step::Settle(..)) => Ok(batch.into_page()),
+        // The work is done, and a receipt or a warning that stays does no harm.
+        Some(Step::Settle(..) | Step::Dismiss(..)) => Ok(batch.into_page()),
         Some(Step::Open(origin) | Step::Return(origin, _)) => Err(ApiError {
             description: format!("stream {:?} of its jobs: {}", origin.stream, error.description),
             ..error

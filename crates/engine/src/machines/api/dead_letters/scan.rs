@@ -1,11 +1,13 @@
 //! Selects the dead letters of one page, and plans the steps that follow.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::jetstream::dead_letters::{Action, Filter, Group, Page, Summary};
 use api::jetstream::publish_scope::PublishScope;
 use api::jetstream::request::MsgGet;
 use api::jetstream::stream::StoredMessage;
+use jetstream::Feature;
 use jetstream::dead_letter::{DeadLetter, Refusal, Return, Target};
 use multiraft::GroupId;
 use twox_hash::XxHash3_64;
@@ -30,6 +32,8 @@ pub(super) struct Scan {
     /// What the requester may publish to. There is none if no server has checked its permissions.
     scopes: Vec<PublishScope>,
     letters: Vec<(Origin, Vec<DeadLetter>)>,
+    /// The number of letters to discard, by stream and consumer.
+    discarded: BTreeMap<(String, String), u64>,
     examined: u64,
     /// The letters and bytes that the page may still take.
     room: u64,
@@ -50,6 +54,7 @@ impl Scan {
         Self {
             scopes: PublishScope::read_all(&ctx.request.message.headers),
             letters: Vec::new(),
+            discarded: BTreeMap::new(),
             examined: 0,
             room: room.min(batch.filter.limit.unwrap_or(u64::MAX)),
             // The rest of `max_payload` is for escapes.
@@ -115,7 +120,10 @@ impl Scan {
                     bytes = 0;
                 }
             }
-            Action::Discard => done.push(summary.seq),
+            Action::Discard => {
+                done.push(summary.seq);
+                *self.discarded.entry((summary.stream, summary.consumer)).or_default() += 1;
+            }
             Action::Replay | Action::Republish => {
                 bytes = bytes.max(letter.size());
                 self.add_returning(ctx, summary, letter);
@@ -162,7 +170,7 @@ impl Scan {
     }
 
     /// Replaces the scan with the steps for its letters.
-    pub(super) fn finish(mut self) -> Box<LetterBatch> {
+    pub(super) fn finish(mut self, ctx: &Ctx) -> Box<LetterBatch> {
         self.batch.steps.clear();
         if self.batch.action == Action::Replay && self.batch.epochs.is_empty() && !self.letters.is_empty() {
             // The letters name their consumers, but must be read after those consumers' epochs.
@@ -181,8 +189,20 @@ impl Scan {
         if !self.batch.steps.is_empty() || !self.batch.done.is_empty() {
             self.batch.steps.push_back(Step::Delete);
         }
+        for ((stream, consumer), count) in self.discarded {
+            self.batch.steps.extend(dismissal(ctx, Origin { stream, consumer }, count));
+        }
         self.batch
     }
+}
+
+/// The step that takes deleted letters out of their consumer's warning. It is not worth waiting for an offline stream.
+pub(super) fn dismissal(ctx: &Ctx, origin: Origin, count: u64) -> Option<Step> {
+    let (asset, view) = (ctx.stream(&origin.stream).ok()?.asset.load_full(), ctx.shared.cluster.load());
+    let replicas = &asset.assignment.replicas;
+    let is_online = 2 * replicas.iter().filter(|id| view.is_online(id.node())).count() > replicas.len();
+    (count > 0 && is_online && ctx.shared.cluster_version().allows(Feature::DismissedLetters))
+        .then_some(Step::Dismiss(origin, count))
 }
 
 /// The pages of one run share their lanes, so that a long run does not push out those of an interrupted one.
