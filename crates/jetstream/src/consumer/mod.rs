@@ -37,11 +37,10 @@ pub use state::apply::Applied;
 pub use state::backup::DocumentError;
 pub use state::checkpoint::StateError;
 pub use state::command::CommandError;
-pub(crate) use state::initial_list::InitialList;
+pub(crate) use state::initial_list::{InitialList, Size};
 pub(crate) use state::listing::Listing;
 pub use state::progress::Position;
 pub(crate) use state::replays::{ReplayChange, receipt};
-pub(crate) use state::sequence_set::Size;
 pub(crate) use state::sequences::Sequences;
 pub(crate) use state::settings::{filter_of, is_ordered, is_queue_worker};
 pub use state::start::Start;
@@ -233,8 +232,8 @@ impl Consumer {
     #[inline]
     pub(crate) fn initial_bytes(&self, limits: &Limits) -> u64 {
         match (&self.committed.state().initial, &self.view().0.initial) {
-            (Some(initial), _) => InitialList::Committed.bytes(InitialList::size(limits, &initial.sequences)),
-            (None, Some(initial)) => InitialList::Leader.bytes(initial.sequences.size()),
+            (Some(initial), _) => InitialList::Committed.bytes(Size::of(limits, &initial.sequences)),
+            (None, Some(initial)) => InitialList::Leader.bytes(Size::of(limits, &initial.sequences)),
             (None, None) => 0,
         }
     }

@@ -52,7 +52,8 @@ impl Backlog {
         state: &State,
     ) -> Option<u64> {
         let State { initial, parked, delivered, .. } = state;
-        let initial = initial.as_ref().map_or(0, |initial| initial.sequences.count_after(delivered.stream));
+        let initial = initial.as_ref().map(|initial| &initial.sequences);
+        let initial = initial.map_or(0, |own| own.len() - own.range(0..=delivered.stream).count());
         Some((initial + parked.len()) as u64 + self.poll(ctx.store, ctx.effects, filter)?)
     }
 

@@ -14,7 +14,6 @@ use super::exhausted::Exhausted;
 use super::passed::Passed;
 use super::progress::{DeadLetterLog, Holder, InitialValues, PARKED_LISTED_MAX, Pending, Position, State};
 use super::replays::Replays;
-use super::sequence_set::SequenceSet;
 use super::sequences::Sequences;
 
 /// The version of a state without dead letters.
@@ -57,24 +56,19 @@ fn put_ascending(out: &mut Vec<u8>, count: usize, numbers: impl Iterator<Item = 
     numbers.for_each(|number| out.put_varint(number - std::mem::replace(&mut previous, number)));
 }
 
-fn visit_ascending(reader: &mut Reader<'_>, mut visit: impl FnMut(u64)) -> Option<()> {
-    let mut previous = 0u64;
-    for _ in 0..reader.count(1).ok()? {
-        previous = previous.checked_add(reader.varint().ok()?)?;
-        visit(previous);
-    }
-    Some(())
-}
-
-fn ascending(reader: &mut Reader<'_>) -> Option<Vec<u64>> {
-    let mut numbers = Vec::new();
-    visit_ascending(reader, |number| numbers.push(number)).map(|()| numbers)
+fn ascending<T: FromIterator<u64>>(reader: &mut Reader<'_>) -> Option<T> {
+    let mut previous = Some(0u64);
+    let numbers = (0..reader.count(1).ok()?).map(|_| {
+        previous = previous?.checked_add(reader.varint().ok()?);
+        previous
+    });
+    numbers.collect()
 }
 
 fn dead_letters(reader: &mut Reader<'_>, version: u8) -> Option<DeadLetterLog> {
     let stored = reader.varint().ok()?;
     let mut open = BTreeMap::new();
-    for sequence in ascending(reader)? {
+    for sequence in ascending::<Vec<_>>(reader)? {
         open.insert(sequence, read_cause(reader)?);
     }
     let replays = if version == VERSION_REPLAYS { Replays::decode(reader)? } else { Replays::default() };
@@ -117,7 +111,7 @@ impl State {
                 if self.passed.is_some() {
                     initial.sequences.encode_runs(out);
                 } else {
-                    put_ascending(out, initial.sequences.len(), initial.sequences.after(0));
+                    put_ascending(out, initial.sequences.len(), initial.sequences.iter());
                 }
             }
             None => out.put_varint(0),
@@ -147,29 +141,27 @@ impl State {
         let (applied, generation) = (reader.varint().ok()?, reader.varint().ok()?);
         let mut pending = BTreeMap::new();
         let (mut last_position, mut last_at) = (0u64, 0i64);
-        for sequence in ascending(reader)? {
+        for sequence in ascending::<Vec<_>>(reader)? {
             last_position = last_position.wrapping_add(reader.signed().ok()? as u64);
             last_at = last_at.wrapping_add(reader.signed().ok()?);
             let count = reader.varint_u32().ok()?;
             pending.insert(sequence, Pending::new(last_position, Timestamp(last_at), count));
         }
         let mut exhausted = Exhausted::default();
-        for sequence in ascending(reader)? {
+        for sequence in ascending::<Vec<_>>(reader)? {
             exhausted.insert(sequence, reader.varint_u32().ok()?);
         }
-        let mut parked = Sequences::default();
-        parked.extend(ascending(reader)?);
-        let unapplied: BTreeSet<u64> = ascending(reader)?.into_iter().collect();
+        let parked = ascending(reader)?;
+        let unapplied: BTreeSet<u64> = ascending(reader)?;
         let initial = match reader.varint().ok()? {
             0 => None,
             up_to if passed.is_some() => {
-                Some(Box::new(InitialValues { sequences: SequenceSet::decode_runs(reader)?, up_to }))
+                Some(Box::new(InitialValues { sequences: Sequences::decode_runs(reader)?, up_to }))
             }
-            up_to => {
-                let mut sequences = SequenceSet::default();
-                visit_ascending(reader, |sequence| sequences.insert(sequence))?;
-                Some(Box::new(InitialValues { sequences: sequences.compacted(), up_to }))
-            }
+            up_to => Some(Box::new(InitialValues {
+                sequences: ascending::<Sequences>(reader)?.compacted(),
+                up_to,
+            })),
         };
         let dead_letters = if version >= VERSION_DEAD_LETTERS {
             Some(Box::new(dead_letters(reader, version)?))
@@ -194,7 +186,7 @@ impl State {
     }
 
     fn decode_with_jobs(reader: &mut Reader<'_>, passed: Option<Box<Passed>>) -> Option<Self> {
-        let (retries, parked) = (ascending(reader)?, Sequences::decode(reader)?);
+        let (retries, parked) = (ascending::<Vec<_>>(reader)?, Sequences::decode(reader)?);
         let version = reader.u8().ok().filter(|version| (VERSION..VERSION_JOBS).contains(version))?;
         let mut state = Self { parked, ..Self::decode(reader, version, passed)? };
         for sequence in retries {

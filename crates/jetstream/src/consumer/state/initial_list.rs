@@ -1,6 +1,7 @@
 //! The memory that the initial values of a `last_per_subject` consumer need.
 
-use super::sequence_set::{SequenceSet, Size};
+use super::chunk::{BITMAP_BYTES, CHUNK_BITS, CHUNK_OVERHEAD_BYTES};
+use super::sequences::Sequences;
 use crate::limits::Limits;
 use crate::version::Feature;
 
@@ -10,6 +11,42 @@ const ENCODED_COPIES: u64 = 5;
 
 /// Checkpoints save more initial values as runs, from cluster version 7 on.
 pub(crate) const INITIAL_LISTED_MAX: usize = 128;
+
+/// The usual size of an encoded run.
+const RUN_BYTES: u64 = 4;
+
+/// The size of a compacted list in bytes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Size {
+    memory: u64,
+    /// At most, in a checkpoint.
+    encoded: u64,
+}
+
+impl Size {
+    /// In the encoding that this cluster gives it.
+    pub(crate) fn of(limits: &Limits, list: &Sequences) -> Self {
+        let [chunks, runs] = list.chunks_and_runs().map(|own| own as u64);
+        let size = Self::listed(list.bytes() as u64, list.len() as u64, chunks);
+        let has_runs =
+            list.len() > INITIAL_LISTED_MAX && limits.cluster_version.get().allows(Feature::PassedJobs);
+        if has_runs { Self { encoded: size.encoded.min(RUN_BYTES * (runs + chunks)), ..size } } else { size }
+    }
+
+    /// An upper bound for this many members among `span` consecutive sequences.
+    pub(crate) fn at_most(members: u64, span: u64) -> Self {
+        let chunks = members.min((span >> CHUNK_BITS) + 2);
+        // A chunk's list may have twice the capacity that it needs, and starts with four entries.
+        let lists = (members * 2 + chunks * 2) * size_of::<u16>() as u64;
+        let memory = lists.min(chunks * BITMAP_BYTES as u64) + chunks * CHUNK_OVERHEAD_BYTES as u64;
+        Self::listed(memory, members, chunks)
+    }
+
+    /// As differences in varints. A chunk has room for 512 of two bytes or more, and for a few of three or more.
+    fn listed(memory: u64, members: u64, chunks: u64) -> Self {
+        Self { memory, encoded: members + members.min(chunks * 512) + chunks * 16 }
+    }
+}
 
 /// The state that holds a consumer's initial values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,18 +58,40 @@ pub(crate) enum InitialList {
 }
 
 impl InitialList {
-    /// The size of a compacted list, in the encoding that this cluster gives it.
-    pub(crate) fn size(limits: &Limits, list: &SequenceSet) -> Size {
-        let has_runs =
-            list.len() > INITIAL_LISTED_MAX && limits.cluster_version.get().allows(Feature::PassedJobs);
-        if has_runs { list.size_in_runs() } else { list.size() }
-    }
-
-    /// The charge on each replica that has the list. Sets stop sharing their chunks as keys change, so each counts.
+    /// The charge on each replica that has the list.
     pub(crate) fn bytes(self, size: Size) -> u64 {
         match self {
             Self::Committed => 2 * size.memory + ENCODED_COPIES * size.encoded,
             Self::Leader => size.memory,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use codec::Put;
+
+    use super::*;
+    use crate::version::ClusterVersion;
+
+    #[test]
+    fn the_size_of_a_list_is_bounded_at_any_density() {
+        let limits = Limits::default();
+        for gap in [1, 5, 17, 127, 128, 16_384, 65_536, 1 << 30] {
+            let list = Sequences::from_iter((1..=20_000).map(|number| number * gap)).compacted();
+            let (mut listed, mut runs) = (Vec::new(), Vec::new());
+            list.iter().for_each(|_| listed.put_varint(gap));
+            list.encode_runs(&mut runs);
+            for (version, encoded) in
+                [(ClusterVersion::LATEST.minimum(), listed), (ClusterVersion::LATEST, runs)]
+            {
+                limits.cluster_version.set(version);
+                let (size, bound) = (Size::of(&limits, &list), Size::at_most(20_000, 20_000 * gap));
+                assert!(size.memory <= bound.memory, "{gap}: {size:?} {bound:?}");
+                assert!((encoded.len() as u64..=bound.encoded).contains(&size.encoded), "{gap}: {size:?}");
+            }
+        }
+        // Two million keys with a history of five.
+        assert!(Size::at_most(2_000_000, 10_000_000).memory < 1_300_000);
     }
 }

@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use store::stream::{Error, Filter, Meter, Removed, StreamStore};
 
 use super::progress::InitialValues;
-use super::sequence_set::SequenceSet;
+use super::sequences::Sequences;
 use crate::limits::Limits;
 
 /// The part of the subject index in which a pattern can match.
@@ -39,7 +39,7 @@ pub(crate) struct Listing {
     spans: Vec<Span>,
     /// The subject at which the next span was interrupted.
     resume_at: Option<Vec<u8>>,
-    found: SequenceSet,
+    found: Sequences,
     /// The subjects that all steps have examined.
     spent: u64,
 }
@@ -54,14 +54,7 @@ impl Listing {
         spans.sort_unstable();
         spans.dedup_by(|later, earlier| earlier.contains(&later.prefix));
         spans.reverse();
-        Self {
-            filter: filter.clone(),
-            among,
-            spans,
-            resume_at: None,
-            found: SequenceSet::default(),
-            spent: 0,
-        }
+        Self { filter: filter.clone(), among, spans, resume_at: None, found: Sequences::default(), spent: 0 }
     }
 
     /// Examines up to `left` subjects, and charges the meter for them. Returns true when the list is complete.
@@ -82,7 +75,7 @@ impl Listing {
                 self.resume_at.is_none()
             };
             let found = store.last_per_subject_from(&self.filter, *self.among.end(), &start, &mut proceed)?;
-            found.into_iter().filter(|own| self.among.contains(own)).for_each(|own| self.found.insert(own));
+            self.found.extend(found.into_iter().filter(|own| self.among.contains(own)));
             // An empty span costs a lookup too.
             left = (before - 1).min(left);
             self.spent += before - left;
@@ -130,7 +123,7 @@ impl Listing {
     /// Follows a removal. An earlier message of the subject may now be its last.
     pub(crate) fn removed(&mut self, store: &dyn StreamStore, removed: &Removed) -> Result<(), Error> {
         if self.found.remove(removed.sequence) {
-            last_of(store, &removed.subject)?.into_iter().for_each(|earlier| self.found.insert(earlier));
+            self.found.extend(last_of(store, &removed.subject)?);
         }
         Ok(())
     }
@@ -141,7 +134,7 @@ impl Listing {
     }
 
     /// The sequences that the steps so far have found.
-    pub(crate) fn found(&self) -> &SequenceSet {
+    pub(crate) fn found(&self) -> &Sequences {
         &self.found
     }
 
@@ -149,7 +142,7 @@ impl Listing {
     pub(crate) fn initial_values(&self, last: u64) -> Option<InitialValues> {
         assert!(self.is_complete(), "the listing has steps left");
         let up_to = last.min(*self.among.end());
-        (self.found.len() > 0).then(|| InitialValues { sequences: self.found.compacted(), up_to })
+        (!self.found.is_empty()).then(|| InitialValues { sequences: self.found.compacted(), up_to })
     }
 }
 

@@ -12,7 +12,6 @@ use store::stream::{Error, Message, StreamStore};
 use super::exhausted::{ACKED_AND_KEPT, Exhausted};
 use super::passed::{Advance, Passed};
 use super::replays::{ALIAS, Job, Replays, Signer, is_alias};
-use super::sequence_set::SequenceSet;
 use super::sequences::Sequences;
 use crate::consumer::subjects::AckTokens;
 
@@ -69,7 +68,7 @@ impl Pending {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct InitialValues {
     /// Those that are not delivered yet. With ack policy `none`, those whose delivery is not applied yet.
-    pub(crate) sequences: SequenceSet,
+    pub(crate) sequences: Sequences,
     /// Last sequence of the stream at that time.
     pub(crate) up_to: u64,
 }
@@ -331,8 +330,7 @@ impl State {
         let (first, last) = range.into_inner();
         let pending = pending.range(first..=last).map(|(sequence, _)| sequence);
         let exhausted = exhausted.range(first..=last).map(|(sequence, _)| sequence);
-        let initial =
-            initial.iter().flat_map(move |initial| initial.sequences.between(first.saturating_sub(1), last));
+        let initial = initial.iter().flat_map(move |initial| initial.sequences.range(first..=last));
         let listed = pending.chain(exhausted).chain(unapplied.range(first..=last)).copied();
         listed.chain(parked.range(first..=last)).chain(initial)
     }

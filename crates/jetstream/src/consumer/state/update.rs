@@ -9,7 +9,6 @@ use store::stream::{Error as StoreError, Filter, Matches, Meter, StreamStore};
 
 use super::passed::{Advance, Passed};
 use super::progress::State;
-use super::sequence_set::SequenceSet;
 use super::sequences::Sequences;
 use super::settings::filter_of;
 
@@ -152,7 +151,7 @@ fn only_in(one: &ConsumerConfig, other: &ConsumerConfig) -> Option<Filter> {
 #[derive(Debug)]
 struct Refilter {
     filter: Filter,
-    kept: SequenceSet,
+    kept: Sequences,
     checked_up_to: u64,
 }
 

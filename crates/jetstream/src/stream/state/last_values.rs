@@ -35,7 +35,7 @@ impl LastValues {
     pub(crate) fn keep(&mut self, listing: Listing, store: &dyn StreamStore, limits: &Limits) {
         if listing.is_long(limits) {
             let memory = limits.permit(Purpose::Indexes);
-            memory.set(listing.found().size().memory);
+            memory.set(listing.found().bytes() as u64);
             self.0 = Some(Box::new(Kept {
                 listing,
                 changes_left: store.state().subjects.max(CHANGES_MIN),
@@ -74,7 +74,7 @@ impl LastValues {
         let Some(kept) = &mut self.0 else { return };
         if kept.changes_left > 0 && change(&mut kept.listing) {
             kept.changes_left -= 1;
-            kept.memory.set(kept.listing.found().size().memory);
+            kept.memory.set(kept.listing.found().bytes() as u64);
         } else {
             self.clear();
         }
