@@ -18,7 +18,6 @@
 //! filter no longer matches. For example, a crash loses the delivery of `orders.old`, and the filter changes
 //! to `orders.new` before the worker answers.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::ApiError;
@@ -35,6 +34,7 @@ use super::advisory;
 use super::working::WorkingCopy;
 use crate::Feature;
 use crate::consumer::context::Context;
+use crate::consumer::state::agenda::Agenda;
 use crate::consumer::state::key::name_of;
 use crate::consumer::state::progress::Cause;
 use crate::consumer::state::replays::original;
@@ -58,10 +58,8 @@ const UNANSWERED: &str = "no stream has answered";
 /// The leader's schedule of unconfirmed dead letters.
 #[derive(Debug, Default)]
 pub(super) struct DeadLetterQueue {
-    waiting: BTreeSet<(Timestamp, u64)>,
-    in_flight: BTreeSet<(Timestamp, u64)>,
-    /// For each sequence, its time in one of the sets above, and whether that set is `in_flight`.
-    places: BTreeMap<u64, (Timestamp, bool)>,
+    waiting: Agenda<Timestamp>,
+    in_flight: Agenda<Timestamp>,
     /// The last error, until an attempt succeeds.
     error: Option<Box<str>>,
 }
@@ -71,7 +69,7 @@ impl DeadLetterQueue {
     pub(super) fn first(&self) -> Option<Timestamp> {
         let room = self.in_flight.len() < IN_FLIGHT_MAX;
         let waiting = self.waiting.first().filter(|_| room);
-        waiting.into_iter().chain(self.in_flight.first()).map(|(at, _)| *at).min()
+        waiting.into_iter().chain(self.in_flight.first()).map(|(at, _)| at).min()
     }
 
     /// The last error, until an attempt succeeds.
@@ -81,8 +79,8 @@ impl DeadLetterQueue {
 
     /// Schedules a dead letter, unless it is scheduled already.
     pub(super) fn add(&mut self, sequence: u64, at: Timestamp) {
-        if !self.places.contains_key(&sequence) {
-            self.put(sequence, at, false);
+        if self.waiting.get(sequence).or(self.in_flight.get(sequence)).is_none() {
+            self.waiting.set(sequence, at);
         }
     }
 
@@ -95,7 +93,7 @@ impl DeadLetterQueue {
         now: Timestamp,
     ) {
         loop {
-            if let Some(sequence) = self.take_unanswered(now) {
+            if let Some(sequence) = self.in_flight.pop_up_to(now) {
                 self.fail(ctx, working, sequence, (UNANSWERED, now));
             } else if let Some(sequence) = self.take_due(now) {
                 self.send(ctx, working, subjects, sequence, now);
@@ -132,7 +130,7 @@ impl DeadLetterQueue {
         let headers =
             with_conditions(ctx, &dead_letter_headers(ctx, working, &message, (pending.count, &cause)));
         let subject = Bytes::copy_from_slice(working.definition().config.dead_letter_subject.as_bytes());
-        self.put(sequence, now.saturating_add(RETRY), true);
+        self.in_flight.set(sequence, now.saturating_add(RETRY));
         let reply = subjects.build(&message, NO_DELIVERY, pending.position, 0);
         let payload = message.payload;
         ctx.effects.push(Effect::Send(Send { subject, reply: Some(reply), headers, payload }));
@@ -166,7 +164,8 @@ impl DeadLetterQueue {
                 // The response is not from the letter's stream, so keep waiting.
             }
             None => {
-                self.remove(sequence);
+                self.waiting.remove(sequence);
+                self.in_flight.remove(sequence);
                 self.error = None;
                 working.ack_dead_letter(sequence, now);
             }
@@ -179,13 +178,13 @@ impl DeadLetterQueue {
         ctx: &mut Context<'_>,
         working: &WorkingCopy,
         sequence: u64,
-        failure: (&str, Timestamp),
+        (error, again): (&str, Timestamp),
     ) -> bool {
-        let (error, again) = failure;
         if !working.state().is_given_up(sequence) {
             return false;
         }
-        self.put(sequence, again, false);
+        self.in_flight.remove(sequence);
+        self.waiting.set(sequence, again);
         let first = self.error.is_none();
         self.error = Some(error.into());
         if first {
@@ -202,35 +201,9 @@ impl DeadLetterQueue {
         first
     }
 
-    fn put(&mut self, sequence: u64, at: Timestamp, in_flight: bool) {
-        self.remove(sequence);
-        self.places.insert(sequence, (at, in_flight));
-        let set = if in_flight { &mut self.in_flight } else { &mut self.waiting };
-        set.insert((at, sequence));
-    }
-
-    fn remove(&mut self, sequence: u64) {
-        if let Some((at, in_flight)) = self.places.remove(&sequence) {
-            let set = if in_flight { &mut self.in_flight } else { &mut self.waiting };
-            set.remove(&(at, sequence));
-        }
-    }
-
     /// Takes the next dead letter that is due.
     fn take_due(&mut self, now: Timestamp) -> Option<u64> {
-        if self.in_flight.len() >= IN_FLIGHT_MAX {
-            return None;
-        }
-        let (_, sequence) = self.waiting.first().copied().filter(|(at, _)| *at <= now)?;
-        self.remove(sequence);
-        Some(sequence)
-    }
-
-    /// Takes the next dead letter whose confirmation is overdue.
-    fn take_unanswered(&mut self, now: Timestamp) -> Option<u64> {
-        let (_, sequence) = self.in_flight.first().copied().filter(|(at, _)| *at <= now)?;
-        self.remove(sequence);
-        Some(sequence)
+        if self.in_flight.len() < IN_FLIGHT_MAX { self.waiting.pop_up_to(now) } else { None }
     }
 }
 
@@ -350,20 +323,17 @@ mod tests {
         }
         assert_eq!(dead_letters.first(), Some(now));
         while let Some(sequence) = dead_letters.take_due(now) {
-            dead_letters.put(sequence, Timestamp(100), true);
+            dead_letters.in_flight.set(sequence, Timestamp(100));
         }
         assert_eq!((dead_letters.in_flight.len(), dead_letters.waiting.len()), (IN_FLIGHT_MAX, 1));
         // The waiting one sets no timeout until there is room.
         assert_eq!(dead_letters.first(), Some(Timestamp(100)));
-        assert_eq!(dead_letters.take_unanswered(Timestamp(99)), None);
-        assert_eq!(dead_letters.take_unanswered(Timestamp(100)), Some(1));
+        assert_eq!(dead_letters.in_flight.pop_up_to(Timestamp(99)), None);
+        assert_eq!(dead_letters.in_flight.pop_up_to(Timestamp(100)), Some(1));
         assert_eq!(dead_letters.first(), Some(now));
-        dead_letters.remove(2);
+        dead_letters.in_flight.remove(2);
         dead_letters.add(3, now);
-        assert_eq!(
-            (dead_letters.in_flight.len(), dead_letters.places.len()),
-            (IN_FLIGHT_MAX - 2, IN_FLIGHT_MAX - 1)
-        );
+        assert_eq!((dead_letters.in_flight.len(), dead_letters.waiting.len()), (IN_FLIGHT_MAX - 2, 1));
     }
 
     #[test]

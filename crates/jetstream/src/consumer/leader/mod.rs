@@ -27,7 +27,6 @@ mod push;
 mod reading;
 mod receiver;
 mod receivers;
-mod redelivery_queue;
 pub(super) mod scheduler;
 pub(super) mod wire;
 mod workers;

@@ -5,11 +5,10 @@
 //! A header key is gone with its message, and an unfiltered purge reports no subjects. A new leader does not know
 //! such a key, so all new messages wait for it.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use api::jetstream::consumer::OrderingKey;
 use store::Timestamp;
 
+use super::agenda::Agenda;
 use super::command::{Operation, Operations};
 use super::key::{Key, key_of};
 use super::progress::{Pending, State};
@@ -18,28 +17,15 @@ use super::settings::Settings;
 /// Further messages free their keys at once.
 const DISPLACED_MAX: usize = 65_536;
 
-/// An empty set holds no memory.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Displaced(Option<Box<Waits>>);
-
-#[derive(Debug, Clone, Default)]
-struct Waits {
-    by_sequence: BTreeMap<u64, Wait>,
-    by_end: BTreeSet<(Timestamp, u64)>,
-}
+pub(crate) struct Displaced(Agenda<Wait>);
 
 /// The ack wait of one message.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Wait {
-    start: Timestamp,
+    end: Timestamp,
     length: i64,
     key: Option<Key>,
-}
-
-impl Wait {
-    fn end(self) -> Timestamp {
-        Timestamp(self.start.0.saturating_add(self.length))
-    }
 }
 
 impl Displaced {
@@ -51,7 +37,7 @@ impl Displaced {
         subject: Option<&[u8]>,
         pending: Pending,
     ) -> bool {
-        let has_room = self.0.as_ref().is_none_or(|waits| waits.by_end.len() < DISPLACED_MAX);
+        let has_room = self.0.len() < DISPLACED_MAX;
         let Some(length) = settings.wait(pending.count).filter(|_| settings.limits_keys() && has_room) else {
             return false;
         };
@@ -59,59 +45,46 @@ impl Displaced {
             OrderingKey::Header(_) => None,
             ordering => subject.map(|subject| key_of(ordering, subject, b"")),
         };
-        self.set(sequence, Wait { start: pending.at, length, key });
+        self.0.set(sequence, Wait { end: Timestamp(pending.at.0.saturating_add(length)), length, key });
         true
     }
 
     #[inline]
     pub(crate) fn contains(&self, sequence: u64) -> bool {
-        self.get(sequence).is_some()
-    }
-
-    fn get(&self, sequence: u64) -> Option<Wait> {
-        self.0.as_ref()?.by_sequence.get(&sequence).copied()
-    }
-
-    fn set(&mut self, sequence: u64, wait: Wait) {
-        self.remove(sequence);
-        let waits = self.0.get_or_insert_default();
-        waits.by_sequence.insert(sequence, wait);
-        waits.by_end.insert((wait.end(), sequence));
+        self.0.get(sequence).is_some()
     }
 
     /// Returns false if the message was not in the set.
     pub(crate) fn remove(&mut self, sequence: u64) -> bool {
-        let Some(waits) = self.0.as_mut() else { return false };
-        let Some(wait) = waits.by_sequence.remove(&sequence) else { return false };
-        waits.by_end.remove(&(wait.end(), sequence));
-        self.0.take_if(|waits| waits.by_end.is_empty());
-        true
+        self.0.remove(sequence)
     }
 
     /// Restarts a message's ack wait. Returns false if it is not in the set.
     pub(crate) fn postpone(&mut self, sequence: u64, start: Timestamp) -> bool {
-        self.get(sequence).inspect(|wait| self.set(sequence, Wait { start, ..*wait })).is_some()
+        let Some(wait) = self.0.get(sequence) else { return false };
+        self.0.set(sequence, Wait { end: Timestamp(start.0.saturating_add(wait.length)), ..wait });
+        true
     }
 
     /// Starts a message's ack wait now, if the delay of a NAK has moved it into the future.
     pub(crate) fn cancel_delay(&mut self, sequence: u64, now: Timestamp) {
-        if self.get(sequence).is_some_and(|wait| wait.start > now) {
+        if self.0.get(sequence).is_some_and(|wait| wait.end.0 > now.0.saturating_add(wait.length)) {
             self.postpone(sequence, now);
         }
     }
 
     pub(crate) fn sequences(&self) -> impl Iterator<Item = u64> {
-        self.0.iter().flat_map(|waits| waits.by_sequence.keys().copied())
+        self.0.iter()
     }
 
     /// A message's key, if it is known.
     pub(crate) fn key(&self, sequence: u64) -> Option<Key> {
-        self.get(sequence)?.key
+        self.0.get(sequence)?.key
     }
 
     /// The ack wait that ends first, with its sequence.
     pub(crate) fn first(&self) -> Option<(Timestamp, u64)> {
-        self.0.as_ref()?.by_end.first().copied()
+        self.0.first().map(|(wait, sequence)| (wait.end, sequence))
     }
 
     /// Follows a command that has been applied to `state`.

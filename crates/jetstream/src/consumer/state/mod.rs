@@ -1,5 +1,6 @@
 //! What every replica holds of a consumer. Nothing here knows the leader.
 
+pub(super) mod agenda;
 pub(super) mod apply;
 pub(super) mod backlog;
 pub(super) mod backup;

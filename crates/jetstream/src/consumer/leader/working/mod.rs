@@ -15,9 +15,9 @@ use store::stream::{Message, Removed};
 use super::advisory::{self, Delivery};
 use super::deadlines::Deadlines;
 use super::journal::Journal;
-use super::redelivery_queue::RedeliveryQueue;
 use super::scheduler::{Scheduler, Source};
 use crate::consumer::context::{Context, RemoveReason};
+use crate::consumer::state::agenda::Agenda;
 use crate::consumer::state::command::Operation;
 use crate::consumer::state::committed::Committed;
 use crate::consumer::state::definition::Definition;
@@ -42,7 +42,8 @@ pub(super) const READ_AGAIN: Duration = Duration::from_secs(1);
 pub(super) struct WorkingCopy {
     definition: Arc<Definition>,
     state: State,
-    queue: RedeliveryQueue,
+    /// The due jobs, in the order of their redelivery.
+    queue: Agenda<u64>,
     deadlines: Deadlines,
     scheduler: Option<Box<Scheduler>>,
     displaced: Displaced,
@@ -83,7 +84,7 @@ impl WorkingCopy {
             scheduler: Scheduler::new(&definition.settings, &displaced, now, drained_at),
             definition,
             state,
-            queue: RedeliveryQueue::default(),
+            queue: Agenda::default(),
             deadlines,
             displaced,
             deferred_ack: 0,
@@ -337,16 +338,13 @@ impl WorkingCopy {
         if self.state.pending.first_key_value().is_some_and(|(first, _)| *first <= up_to) {
             self.report.acked_at = Some(ctx.now());
         }
-        if self.definition.settings.limits_keys() {
-            for sequence in Vec::from_iter(self.state.pending.range(..=up_to).map(|(sequence, _)| *sequence))
-            {
-                self.displace(ctx, sequence, None);
-            }
+        for sequence in Vec::from_iter(self.state.pending.range(..=up_to).map(|(sequence, _)| *sequence)) {
+            self.displace(ctx, sequence, None);
+            self.queue.remove(sequence);
         }
         self.scheduler.iter_mut().for_each(|own| own.purge(up_to));
         self.state.purge(up_to);
         self.report.floor.finished(&self.state, up_to);
-        self.queue.remove_up_to(up_to);
         self.is_ready = true;
     }
 

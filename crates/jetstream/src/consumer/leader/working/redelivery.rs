@@ -11,8 +11,8 @@ use crate::consumer::context::Context;
 use crate::consumer::leader::advisory::{self, Delivery};
 use crate::consumer::leader::deadlines::Overdue;
 use crate::consumer::leader::receiver::Idle;
-use crate::consumer::leader::redelivery_queue::RedeliveryQueue;
 use crate::consumer::leader::scheduler::Scheduler;
+use crate::consumer::state::agenda::Agenda;
 use crate::consumer::state::command::Operation;
 use crate::consumer::state::job::Event;
 use crate::consumer::state::progress::{Cause, Holder};
@@ -24,7 +24,7 @@ use crate::reader::Reader;
 const OVERDUE_PER_CALL: usize = 4_096;
 
 impl WorkingCopy {
-    pub(crate) fn redeliveries(&self) -> &RedeliveryQueue {
+    pub(crate) fn redeliveries(&self) -> &Agenda<u64> {
         &self.queue
     }
 
@@ -144,8 +144,8 @@ impl WorkingCopy {
     }
 
     #[inline]
-    pub(crate) fn first_redelivery(&mut self) -> Option<u64> {
-        self.queue.first()
+    pub(crate) fn first_redelivery(&self) -> Option<u64> {
+        self.queue.first().map(|(_, job)| job)
     }
 
     /// Reads a queued message. `None` means that it cannot be delivered again, and has left the queue.
