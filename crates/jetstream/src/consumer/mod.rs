@@ -27,16 +27,14 @@ pub use identity::Identity;
 pub use leader::Leader;
 pub use leader::ack::Acknowledgement;
 pub(crate) use leader::handover::BatchProgress;
-pub use leader::handover::{
-    Clients, HANDOVER_BYTES_MAX, Handover, HandoverError, HandoverWriter, cancel_handover,
-};
+pub use leader::handover::{Clients, HANDOVER_BYTES_MAX, Handover, HandoverWriter, cancel_handover};
 pub(crate) use leader::job_query::JobQuery;
 pub use leader::wire::{CONSUMER_DELETED, LEADERSHIP_CHANGE};
 pub(crate) use replay::{Admission, Author};
 pub use state::apply::Applied;
 pub use state::backup::DocumentError;
 pub use state::checkpoint::StateError;
-pub use state::command::CommandError;
+pub use state::format::FormatError;
 pub(crate) use state::initial_list::{InitialList, Size};
 pub(crate) use state::listing::Listing;
 pub use state::progress::Position;
@@ -316,7 +314,7 @@ impl Consumer {
         ctx: &mut Context<'_>,
         command: &[u8],
         live: bool,
-    ) -> Result<Applied, CommandError> {
+    ) -> Result<Applied, FormatError> {
         let applied = self.committed.apply(ctx.store, command, self.leader.is_none())?;
         // The stream proposes the key of a durable that returns, so the leader does not wait for that command.
         let signer = if applied.sets_signer { self.committed.state().signer() } else { None };

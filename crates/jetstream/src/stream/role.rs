@@ -8,7 +8,7 @@ use store::Timestamp;
 use super::Stream;
 use super::leader::Leader;
 use crate::clock::Clock;
-use crate::consumer::{Handover, HandoverError, cancel_handover};
+use crate::consumer::{FormatError, Handover, cancel_handover};
 use crate::effect::Effects;
 use crate::outside::Outside;
 
@@ -58,7 +58,7 @@ impl Stream {
         outside: &mut dyn Outside,
         effects: &mut Effects,
         handover: &[u8],
-    ) -> Result<(), HandoverError> {
+    ) -> Result<(), FormatError> {
         let Some((leader, mut ctx)) = self.as_leader(outside, effects) else {
             return cancel_handover(effects, handover);
         };

@@ -3,7 +3,6 @@
 use bytes::{Bytes, BytesMut};
 use store::stream::Message;
 
-use super::wire::put_decimal;
 use crate::consumer::context::Context;
 use crate::consumer::state::replays::original;
 
@@ -40,10 +39,10 @@ impl AckSubjects {
         let (out, time) = (scratch, message.timestamp.0.max(0) as u64);
         out.reserve(self.prefix.len() + ACK_TOKENS_BYTES_MAX);
         out.extend_from_slice(&self.prefix);
-        put_decimal(out, u64::from(delivery));
+        out.extend_from_slice(itoa::Buffer::new().format(delivery).as_bytes());
         for number in [original(message.sequence), position, time, pending] {
             out.extend_from_slice(b".");
-            put_decimal(out, number);
+            out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
         }
         out.split().freeze()
     }

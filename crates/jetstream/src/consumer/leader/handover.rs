@@ -22,13 +22,14 @@ use store::Timestamp;
 use super::priority::Pin;
 use super::pull_queue::Pull;
 use super::push::PushTimers;
-use super::wire::{CONSUMER_DELETED, LEADERSHIP_CHANGE};
+use super::wire::{LEADERSHIP_CHANGE, status};
+use crate::consumer::state::format::{Format, FormatError};
 use crate::consumer::state::progress::Holder;
 use crate::consumer::state::report::Report;
-use crate::effect::{Effect, Effects, Send};
+use crate::effect::Effects;
 use crate::requester::Requester;
 
-const VERSION: u8 = 1;
+const FORMAT: Format = Format { name: "consumer handover", version_max: 1 };
 /// The size limit of a handover, enough for about 50,000 pull requests. Those that do not fit stay with the old
 /// leader, which ends them with a 409 status.
 pub const HANDOVER_BYTES_MAX: usize = 4 << 20;
@@ -48,23 +49,6 @@ const FAST_BATCH: u8 = 6;
 /// This record belongs to the `PULL` before it.
 const REQUESTER: u8 = 7;
 
-/// The bytes are not a handover that this server can read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum HandoverError {
-    /// A newer server wrote it.
-    #[error("consumer handover has version {found}, and this server reads version {VERSION}; upgrade it")]
-    Version {
-        /// The version found.
-        found: u8,
-    },
-    /// It is truncated, too large or malformed.
-    #[error("damaged consumer handover of {size} bytes")]
-    Damaged {
-        /// Its length.
-        size: usize,
-    },
-}
-
 /// Encodes the clients of a stream's consumers.
 #[derive(Debug)]
 pub struct HandoverWriter {
@@ -75,7 +59,7 @@ pub struct HandoverWriter {
 impl HandoverWriter {
     /// An empty handover. `now` is the stream's time.
     pub fn new(now: Timestamp) -> Self {
-        let mut bytes = vec![VERSION];
+        let mut bytes = vec![FORMAT.version_max];
         bytes.put_signed(now.0);
         Self { header_bytes: bytes.len(), bytes }
     }
@@ -104,7 +88,13 @@ impl HandoverWriter {
             put_time(out, report.delivered_at);
             put_time(out, report.acked_at);
         });
-        fits && pin.is_none_or(|pin| self.record(PIN, |out| put_pin(out, pin)))
+        fits && pin.is_none_or(|pin| {
+            self.record(PIN, |out| {
+                out.put_string(pin.id.as_bytes());
+                put_time(out, Some(pin.since));
+                put_time(out, Some(pin.until));
+            })
+        })
     }
 
     pub(super) fn add_push(&mut self, timers: &PushTimers) {
@@ -120,7 +110,9 @@ impl HandoverWriter {
             put_pull(out, pull);
             if let Some(requester) = &pull.requester {
                 out.put_byte(REQUESTER);
-                put_requester(out, requester);
+                out.put_string(requester.account.as_bytes());
+                out.put_string(requester.reply.as_bytes());
+                out.put_byte(requester.was_subscribed.into());
             }
         })
     }
@@ -156,21 +148,9 @@ pub struct Clients {
 }
 
 impl Clients {
-    /// Ends the pull requests of a consumer that was deleted during the leader change.
-    pub fn end_deleted(self, effects: &mut Effects) {
-        self.end(effects, CONSUMER_DELETED);
-    }
-
-    pub(crate) fn end(self, effects: &mut Effects, status: &'static [u8]) {
-        for pull in self.pulls {
-            let headers = Bytes::from_static(status);
-            effects.push(Effect::Send(Send {
-                subject: pull.reply,
-                reply: None,
-                headers,
-                payload: Bytes::new(),
-            }));
-        }
+    /// Ends the pull requests with this status.
+    pub fn end(self, effects: &mut Effects, line: &'static [u8]) {
+        effects.queue.extend(self.pulls.into_iter().map(|pull| status(pull.reply, line)));
     }
 }
 
@@ -185,26 +165,24 @@ pub(crate) struct BatchProgress {
     pub(crate) group: u64,
 }
 
-/// A decoded handover. It iterates over the clients of each consumer, with its id.
+/// A decoded handover.
 #[derive(Debug, Default)]
 pub struct Handover {
-    consumers: Vec<(u64, Clients)>,
+    /// The clients of each consumer, with its id.
+    pub consumers: Vec<(u64, Clients)>,
     /// The fast batches, with their ids.
     pub(crate) batches: Vec<(Bytes, BatchProgress)>,
 }
 
 impl Handover {
     /// Decodes a handover at the stream's time `now`. Empty bytes are an empty handover.
-    pub fn decode(bytes: &[u8], now: Timestamp) -> Result<Self, HandoverError> {
-        let damaged = HandoverError::Damaged { size: bytes.len() };
-        let mut reader = Reader::new(bytes);
-        match reader.u8().ok() {
-            None => return Ok(Self::default()),
-            Some(VERSION) if bytes.len() <= HANDOVER_BYTES_MAX => {}
-            Some(VERSION) => return Err(damaged),
-            Some(found) => return Err(HandoverError::Version { found }),
+    pub fn decode(bytes: &[u8], now: Timestamp) -> Result<Self, FormatError> {
+        if bytes.is_empty() {
+            return Ok(Self::default());
         }
-        let exported_at = Timestamp(reader.signed().map_err(|_| damaged)?);
+        let ((_, mut reader), damaged) = (FORMAT.open(bytes)?, FORMAT.damaged(bytes.len()));
+        let exported_at =
+            Timestamp(reader.signed().ok().filter(|_| bytes.len() <= HANDOVER_BYTES_MAX).ok_or(damaged)?);
         // If the two clocks disagree, deadlines keep the time that they had left.
         let is_plausible = (exported_at..=exported_at.saturating_add(TRANSFER_MAX)).contains(&now);
         let skew = if is_plausible { 0 } else { now.0.saturating_sub(exported_at.0) };
@@ -221,18 +199,9 @@ impl Handover {
     }
 }
 
-impl IntoIterator for Handover {
-    type Item = (u64, Clients);
-    type IntoIter = std::vec::IntoIter<Self::Item>;
-
-    fn into_iter(self) -> Self::IntoIter {
-        self.consumers.into_iter()
-    }
-}
-
 /// Ends the pull requests of a handover that no leader will import, with `409 Leadership Change`.
-pub fn cancel_handover(effects: &mut Effects, bytes: &[u8]) -> Result<(), HandoverError> {
-    for (_, clients) in Handover::decode(bytes, Timestamp::default())? {
+pub fn cancel_handover(effects: &mut Effects, bytes: &[u8]) -> Result<(), FormatError> {
+    for (_, clients) in Handover::decode(bytes, Timestamp::default())?.consumers {
         clients.end(effects, LEADERSHIP_CHANGE);
     }
     Ok(())
@@ -243,12 +212,6 @@ fn put_time(out: &mut Vec<u8>, time: Option<Timestamp>) {
     if let Some(time) = time {
         out.put_signed(time.0);
     }
-}
-
-fn put_pin(out: &mut Vec<u8>, pin: &Pin) {
-    out.put_string(pin.id.as_bytes());
-    put_time(out, Some(pin.since));
-    put_time(out, Some(pin.until));
 }
 
 fn put_pull(out: &mut Vec<u8>, pull: &Pull) {
@@ -263,12 +226,6 @@ fn put_pull(out: &mut Vec<u8>, pull: &Pull) {
     {
         out.put_signed(number);
     }
-}
-
-fn put_requester(out: &mut Vec<u8>, requester: &Requester) {
-    out.put_string(requester.account.as_bytes());
-    out.put_string(requester.reply.as_bytes());
-    out.put_byte(requester.was_subscribed.into());
 }
 
 /// Reads records. Every method returns `None` for damaged bytes.

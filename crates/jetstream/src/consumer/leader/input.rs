@@ -8,7 +8,7 @@ use super::ack::{Acknowledgement, Verb, acknowledge, is_filtered_out, terminate}
 use super::advisory::Delivery;
 use super::dead_letters::NO_DELIVERY;
 use super::pull::PullMessage;
-use super::wire::{JOB_ENDED, send_status};
+use super::wire::{JOB_ENDED, header_number, send_status};
 use crate::consumer::context::{Context, Loss};
 use crate::consumer::state::job::JobState;
 use crate::consumer::state::progress::Holder;
@@ -151,7 +151,7 @@ impl Leader {
             return;
         }
         if definition.settings.ack == AckPolicy::FlowControl
-            && let Some(sequence) = header_number(headers, b"\r\nNats-Last-Stream:")
+            && let Some(Some(sequence)) = header_number::<u64>(headers, b"Nats-Last-Stream")
             // A reader that is ahead of the stream speaks of another history, and has skipped these messages.
             && sequence <= ctx.store.state().last_sequence
         {
@@ -183,11 +183,4 @@ impl Leader {
     pub(crate) fn shut_down(&mut self, ctx: &mut Context<'_>) {
         self.with_ordered_output(ctx, |leader, ctx| leader.receivers.shut_down(ctx));
     }
-}
-
-/// Parses the number in a header. `name` includes the preceding line break and the colon.
-fn header_number(headers: &[u8], name: &[u8]) -> Option<u64> {
-    let start = headers.windows(name.len()).position(|part| part == name)? + name.len();
-    let value = headers[start..].split(|byte| *byte == b'\r').next()?;
-    std::str::from_utf8(value).ok()?.trim().parse().ok()
 }

@@ -10,13 +10,14 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use store::Timestamp;
 
+use super::wire::status;
 use crate::consumer::context::Context;
 use crate::consumer::state::command::{Batch, Operation};
 use crate::consumer::state::committed::Committed;
 use crate::consumer::state::definition::Definition;
 use crate::consumer::state::progress::{Cause, Position};
 use crate::consumer::state::settings::Settings;
-use crate::effect::{Effect, Send};
+use crate::effect::Effect;
 
 /// A consumer with unlogged deliveries logs its position this long after the first of them.
 const POSITION_INTERVAL: Duration = Duration::from_secs(1);
@@ -106,8 +107,7 @@ impl Journal {
 
     /// Confirms an acknowledgement once all changes so far are committed.
     pub(super) fn confirm(&mut self, ctx: &mut Context<'_>, subject: Bytes) {
-        let message =
-            Effect::Send(Send { subject, reply: None, headers: Bytes::new(), payload: Bytes::new() });
+        let message = status(subject, Bytes::new());
         if let Some(output) = self.newest_output() {
             output.push(message);
         } else {

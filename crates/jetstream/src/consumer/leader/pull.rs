@@ -10,7 +10,7 @@ use store::Timestamp;
 
 use super::priority::Pinning;
 use super::pull_queue::{Pull, Pulls};
-use super::wire::send_status;
+use super::wire::{header_number, send_status};
 use crate::consumer::context::Context;
 use crate::consumer::state::definition::Definition;
 use crate::consumer::state::progress::Holder;
@@ -47,11 +47,8 @@ fn parse(body: &[u8]) -> Result<Request, String> {
 
 /// Whether the headers require a higher API level than this server has.
 fn wants_newer_api(headers: &[u8]) -> bool {
-    const NAME: &[u8] = b"\r\nNats-Required-Api-Level:";
-    let Some(start) = headers.windows(NAME.len()).position(|part| part == NAME) else { return false };
-    let value = headers[start + NAME.len()..].split(|byte| *byte == b'\r').next().unwrap_or_default();
-    let level: Option<i64> = std::str::from_utf8(value).ok().and_then(|text| text.trim().parse().ok());
-    level.is_none_or(|level| level > api::jetstream::API_LEVEL)
+    let level = header_number::<i64>(headers, b"Nats-Required-Api-Level");
+    level.is_some_and(|level| level.is_none_or(|level| level > api::jetstream::API_LEVEL))
 }
 
 /// What a pull request is checked against, and the queue that it joins.

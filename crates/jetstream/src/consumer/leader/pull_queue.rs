@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use api::jetstream::consumer::PriorityPolicy;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use store::Timestamp;
 
 use super::receiver::{Idle, Receiver};
@@ -78,16 +78,8 @@ pub(super) struct Pulls {
 }
 
 /// A status with the remaining batch and bytes of a request.
-pub(super) fn ended(line: &str, pull: &Pull) -> Bytes {
-    let mut out = BytesMut::with_capacity(96);
-    out.extend_from_slice(b"NATS/1.0 ");
-    out.extend_from_slice(line.as_bytes());
-    out.extend_from_slice(b"\r\nNats-Pending-Messages: ");
-    out.extend_from_slice(pull.batch.to_string().as_bytes());
-    out.extend_from_slice(b"\r\nNats-Pending-Bytes: ");
-    out.extend_from_slice(pull.bytes.to_string().as_bytes());
-    out.extend_from_slice(b"\r\n\r\n");
-    out.freeze()
+pub(super) fn ended(line: &str, Pull { batch, bytes, .. }: &Pull) -> Bytes {
+    format!("NATS/1.0 {line}\r\nNats-Pending-Messages: {batch}\r\nNats-Pending-Bytes: {bytes}\r\n\r\n").into()
 }
 
 impl Pulls {

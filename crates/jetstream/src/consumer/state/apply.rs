@@ -5,8 +5,9 @@ use std::ops::RangeInclusive;
 use store::Timestamp;
 use store::stream::StreamStore;
 
-use super::command::{CommandError, Operation, Operations};
+use super::command::{Operation, Operations};
 use super::exhausted::ACKED_AND_KEPT;
+use super::format::FormatError;
 use super::job::{Await, Event};
 use super::passed::Passed;
 use super::progress::{Cause, Holder, State};
@@ -53,7 +54,7 @@ impl<'a> Transition<'a> {
         mut self,
         command: &[u8],
         mut report: Option<&mut Report>,
-    ) -> Result<Applied, CommandError> {
+    ) -> Result<Applied, FormatError> {
         let mut operations = Operations::read(command)?;
         // A reset cancels commands that were written before it, wherever they are in the log.
         let current = operations.generation == self.state.generation;

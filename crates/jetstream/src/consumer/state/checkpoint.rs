@@ -11,6 +11,7 @@ use store::Timestamp;
 use super::command::{put_cause, read_cause};
 use super::definition::Definition;
 use super::exhausted::Exhausted;
+use super::format::{Format, FormatError};
 use super::passed::Passed;
 use super::progress::{DeadLetterLog, Holder, InitialValues, PARKED_LISTED_MAX, Pending, Position, State};
 use super::replays::Replays;
@@ -28,22 +29,14 @@ const VERSION_JOBS: u8 = 4;
 /// The version of a state that remembers passed jobs. It has those first, and then the content of version 4, with the
 /// initial values as runs.
 const VERSION_PASSED: u8 = 5;
+const FORMAT: Format = Format { name: "consumer state", version_max: VERSION_PASSED };
 
 /// An encoded consumer cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
-    /// It has an unknown version.
-    #[error("consumer state of version {found}, this server reads versions up to {VERSION_PASSED}")]
-    Version {
-        /// The version found.
-        found: u8,
-    },
-    /// It is truncated or malformed.
-    #[error("damaged consumer state of {size} bytes")]
-    Damaged {
-        /// Its length.
-        size: usize,
-    },
+    /// It has an unknown version, or is damaged.
+    #[error(transparent)]
+    Format(#[from] FormatError),
     /// Its configuration cannot be parsed.
     #[error("consumer state with a damaged configuration: {0}")]
     Config(#[from] DecodeError),
@@ -198,12 +191,7 @@ impl State {
 
 /// Reads what `write` wrote.
 pub(crate) fn read(bytes: &[u8]) -> Result<(Arc<Definition>, State), StateError> {
-    let damaged = || StateError::Damaged { size: bytes.len() };
-    let mut reader = Reader::new(bytes);
-    let version = match reader.u8().map_err(|_| damaged())? {
-        known @ VERSION..=VERSION_PASSED => known,
-        found => return Err(StateError::Version { found }),
-    };
+    let ((version, mut reader), damaged) = (FORMAT.open(bytes)?, || FORMAT.damaged(bytes.len()));
     let name = reader.string().map_err(|_| damaged())?;
     let name: Arc<str> = std::str::from_utf8(name).map_err(|_| damaged())?.into();
     let created = Timestamp(reader.signed().map_err(|_| damaged())?);

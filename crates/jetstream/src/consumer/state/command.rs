@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use codec::{Put, Reader};
 use store::Timestamp;
 
+use super::format::{Format, FormatError};
 use super::passed::Advance;
 use super::progress::Cause;
 use super::replays::Signer;
@@ -15,6 +16,7 @@ use super::replays::Signer;
 const VERSION: u8 = 1;
 /// The version of a command with dead letters, which servers without that feature must refuse.
 const VERSION_DEAD_LETTERS: u8 = 2;
+const FORMAT: Format = Format { name: "consumer command", version_max: VERSION_DEAD_LETTERS };
 
 /// Buffer capacity that is kept for the next command.
 const CAPACITY_KEPT: usize = 256;
@@ -37,23 +39,6 @@ const REMEMBER: u8 = 14;
 /// The causes in a `GIVEN_UP` operation.
 const MAX_DELIVER: u8 = 0;
 const TERMINATED: u8 = 1;
-
-/// A consumer command cannot be read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum CommandError {
-    /// It has an unknown version.
-    #[error("consumer command of version {found}, this server reads versions up to {VERSION_DEAD_LETTERS}")]
-    Version {
-        /// The version found.
-        found: u8,
-    },
-    /// It is truncated or malformed.
-    #[error("damaged consumer command of {size} bytes")]
-    Damaged {
-        /// Its length.
-        size: usize,
-    },
-}
 
 /// One change of a consumer's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,7 +88,7 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    /// Adds an operation of this turn.
+    /// Adds an operation of this turn, other than `GivenUp`.
     pub(crate) fn push(&mut self, operation: Operation, at: Timestamp) {
         if self.is_empty() {
             self.at = at;
@@ -127,13 +112,8 @@ impl Batch {
 
     /// Adds a `GivenUp` operation with its cause.
     pub(crate) fn push_given_up(&mut self, sequence: u64, cause: &Cause, at: Timestamp) {
-        if self.is_empty() {
-            self.at = at;
-        }
+        self.push(Operation::GivenUp { sequence }, at);
         self.close();
-        self.dead_letters = true;
-        self.bytes.put_byte(GIVEN_UP);
-        self.bytes.put_varint(sequence);
         put_cause(&mut self.bytes, cause);
     }
 
@@ -174,7 +154,7 @@ impl Batch {
 
     fn close(&mut self) {
         let Some(operation) = self.open.take() else { return };
-        self.dead_letters |= matches!(operation, Operation::DeadLettered { .. });
+        self.dead_letters |= matches!(operation, Operation::GivenUp { .. } | Operation::DeadLettered { .. });
         encode(&operation, &mut self.bytes);
     }
 }
@@ -199,67 +179,31 @@ pub(crate) fn read_cause(reader: &mut Reader<'_>) -> Option<Cause> {
     }
 }
 
-fn put_varints(out: &mut BytesMut, numbers: &[u64]) {
-    numbers.iter().for_each(|number| out.put_varint(*number));
-}
-
+/// Writes the kind and the numbers of an operation. The cause of `GivenUp` has to follow.
 fn encode(operation: &Operation, out: &mut BytesMut) {
+    let mut put = |kind: u8, numbers: &[u64]| {
+        out.put_byte(kind);
+        numbers.iter().for_each(|number| out.put_varint(*number));
+    };
     match *operation {
-        Operation::Delivered { first, count, position } => {
-            out.put_byte(DELIVERED);
-            put_varints(out, &[first, count, position]);
-        }
+        Operation::Delivered { first, count, position } => put(DELIVERED, &[first, count, position]),
         Operation::Redelivered { sequence, position, deliveries } => {
-            out.put_byte(REDELIVERED);
-            put_varints(out, &[sequence, position, u64::from(deliveries)]);
+            put(REDELIVERED, &[sequence, position, deliveries.into()])
         }
-        Operation::Acked { first, count } => {
-            out.put_byte(ACKED);
-            put_varints(out, &[first, count]);
-        }
-        Operation::AckedUpTo { sequence } => {
-            out.put_byte(ACKED_UP_TO);
-            out.put_varint(sequence);
-        }
+        Operation::Acked { first, count } => put(ACKED, &[first, count]),
+        Operation::AckedUpTo { sequence } => put(ACKED_UP_TO, &[sequence]),
         Operation::Postponed { sequence, at } | Operation::Naked { sequence, at } => {
-            out.put_byte(if matches!(operation, Operation::Naked { .. }) { NAKED } else { POSTPONED });
-            out.put_varint(sequence);
+            put(if matches!(operation, Operation::Naked { .. }) { NAKED } else { POSTPONED }, &[sequence]);
             out.put_signed(at.0);
         }
-        Operation::Exhausted { sequence } => {
-            out.put_byte(EXHAUSTED);
-            out.put_varint(sequence);
-        }
-        Operation::Parked { sequence } => {
-            out.put_byte(PARKED);
-            out.put_varint(sequence);
-        }
-        Operation::Unparked { sequence } => {
-            out.put_byte(UNPARKED);
-            out.put_varint(sequence);
-        }
-        Operation::GivenUp { sequence } => {
-            out.put_byte(GIVEN_UP);
-            out.put_varint(sequence);
-            put_cause(out, &Cause::MaxDeliver);
-        }
-        Operation::DeadLettered { sequence } => {
-            out.put_byte(DEAD_LETTERED);
-            out.put_varint(sequence);
-        }
-        Operation::Remember { reach, advance } => {
-            out.put_byte(REMEMBER);
-            out.put_varint(reach);
-            out.put_byte(advance as u8);
-        }
-        Operation::Sign(signer) => {
-            out.put_byte(SIGN);
-            signer.encode(out);
-        }
-        Operation::Skipped { delivered, ack_floor } => {
-            out.put_byte(SKIPPED);
-            put_varints(out, &[delivered, ack_floor]);
-        }
+        Operation::Exhausted { sequence } => put(EXHAUSTED, &[sequence]),
+        Operation::Parked { sequence } => put(PARKED, &[sequence]),
+        Operation::Unparked { sequence } => put(UNPARKED, &[sequence]),
+        Operation::GivenUp { sequence } => put(GIVEN_UP, &[sequence]),
+        Operation::DeadLettered { sequence } => put(DEAD_LETTERED, &[sequence]),
+        Operation::Remember { reach, advance } => put(REMEMBER, &[reach, advance as u64]),
+        Operation::Sign(Signer { key, unsigned_up_to }) => put(SIGN, &[key[0], key[1], unsigned_up_to]),
+        Operation::Skipped { delivered, ack_floor } => put(SKIPPED, &[delivered, ack_floor]),
     }
 }
 
@@ -277,56 +221,43 @@ pub(crate) struct Operations<'a> {
 }
 
 impl<'a> Operations<'a> {
-    pub(crate) fn read(command: &'a [u8]) -> Result<Self, CommandError> {
-        let size = command.len();
-        let damaged = CommandError::Damaged { size };
-        let mut reader = Reader::new(command);
-        match reader.u8().map_err(|_| damaged)? {
-            VERSION | VERSION_DEAD_LETTERS => {}
-            found => return Err(CommandError::Version { found }),
-        }
-        let generation = reader.varint().map_err(|_| damaged)?;
-        let at = Timestamp(reader.signed().map_err(|_| damaged)?);
+    pub(crate) fn read(command: &'a [u8]) -> Result<Self, FormatError> {
+        let ((_, mut reader), size) = (FORMAT.open(command)?, command.len());
+        let generation = reader.varint().map_err(|_| FORMAT.damaged(size))?;
+        let at = Timestamp(reader.signed().map_err(|_| FORMAT.damaged(size))?);
         Ok(Self { generation, at, cause: None, reader, size })
     }
 
     fn operation(&mut self) -> Option<Operation> {
-        let reader = &mut self.reader;
-        let operation = match reader.u8().ok()? {
-            DELIVERED => Operation::Delivered {
-                first: reader.varint().ok()?,
-                count: reader.varint().ok()?,
-                position: reader.varint().ok()?,
-            },
+        let (reader, number) = (&mut self.reader, |reader: &mut Reader<'_>| reader.varint().ok());
+        // Every operation begins with a number, which is a sequence in all but `Sign`.
+        let (kind, sequence) = (reader.u8().ok()?, number(reader)?);
+        let operation = match kind {
+            DELIVERED => {
+                Operation::Delivered { first: sequence, count: number(reader)?, position: number(reader)? }
+            }
             REDELIVERED => Operation::Redelivered {
-                sequence: reader.varint().ok()?,
-                position: reader.varint().ok()?,
+                sequence,
+                position: number(reader)?,
                 deliveries: reader.varint_u32().ok()?,
             },
-            ACKED => Operation::Acked { first: reader.varint().ok()?, count: reader.varint().ok()? },
-            ACKED_UP_TO => Operation::AckedUpTo { sequence: reader.varint().ok()? },
-            POSTPONED => {
-                Operation::Postponed { sequence: reader.varint().ok()?, at: Timestamp(reader.signed().ok()?) }
-            }
-            NAKED => {
-                Operation::Naked { sequence: reader.varint().ok()?, at: Timestamp(reader.signed().ok()?) }
-            }
-            UNPARKED => Operation::Unparked { sequence: reader.varint().ok()? },
-            EXHAUSTED => Operation::Exhausted { sequence: reader.varint().ok()? },
-            PARKED => Operation::Parked { sequence: reader.varint().ok()? },
+            ACKED => Operation::Acked { first: sequence, count: number(reader)? },
+            ACKED_UP_TO => Operation::AckedUpTo { sequence },
+            POSTPONED => Operation::Postponed { sequence, at: Timestamp(reader.signed().ok()?) },
+            NAKED => Operation::Naked { sequence, at: Timestamp(reader.signed().ok()?) },
+            UNPARKED => Operation::Unparked { sequence },
+            EXHAUSTED => Operation::Exhausted { sequence },
+            PARKED => Operation::Parked { sequence },
             GIVEN_UP => {
-                let sequence = reader.varint().ok()?;
                 self.cause = Some(read_cause(reader)?);
                 Operation::GivenUp { sequence }
             }
-            DEAD_LETTERED => Operation::DeadLettered { sequence: reader.varint().ok()? },
-            REMEMBER => {
-                Operation::Remember { reach: reader.varint().ok()?, advance: Advance::decode(reader)? }
+            DEAD_LETTERED => Operation::DeadLettered { sequence },
+            REMEMBER => Operation::Remember { reach: sequence, advance: Advance::decode(reader)? },
+            SIGN => {
+                Operation::Sign(Signer { key: [sequence, number(reader)?], unsigned_up_to: number(reader)? })
             }
-            SIGN => Operation::Sign(Signer::decode(reader)?),
-            SKIPPED => {
-                Operation::Skipped { delivered: reader.varint().ok()?, ack_floor: reader.varint().ok()? }
-            }
+            SKIPPED => Operation::Skipped { delivered: sequence, ack_floor: number(reader)? },
             _ => return None,
         };
         let sound = match operation {
@@ -341,7 +272,7 @@ impl<'a> Operations<'a> {
 }
 
 impl Iterator for Operations<'_> {
-    type Item = Result<Operation, CommandError>;
+    type Item = Result<Operation, FormatError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.reader.is_empty() {
@@ -351,7 +282,7 @@ impl Iterator for Operations<'_> {
         if operation.is_none() {
             self.reader = Reader::new(&[]);
         }
-        Some(operation.ok_or(CommandError::Damaged { size: self.size }))
+        Some(operation.ok_or(FORMAT.damaged(self.size)))
     }
 }
 
@@ -359,7 +290,7 @@ impl Iterator for Operations<'_> {
 mod tests {
     use super::*;
 
-    fn read(command: &[u8]) -> Result<Vec<Operation>, CommandError> {
+    fn read(command: &[u8]) -> Result<Vec<Operation>, FormatError> {
         Operations::read(command)?.collect()
     }
 
@@ -381,6 +312,8 @@ mod tests {
             Operation::Naked { sequence: 8, at: Timestamp(3) },
             Operation::Unparked { sequence: 9 },
             Operation::Skipped { delivered: 400, ack_floor: 7 },
+            Operation::Remember { reach: 200, advance: Advance::Never },
+            Operation::Sign(Signer { key: [u64::MAX, 2], unsigned_up_to: 3 }),
         ];
         for operation in rest {
             batch.push(operation, Timestamp(10));
@@ -429,9 +362,9 @@ mod tests {
 
     #[test]
     fn broken_commands_are_refused() {
-        assert_eq!(read(&[]), Err(CommandError::Damaged { size: 0 }));
-        assert_eq!(read(&[9, 0, 0]), Err(CommandError::Version { found: 9 }));
-        assert_eq!(read(&[VERSION, 0, 0, 77]), Err(CommandError::Damaged { size: 4 }));
-        assert_eq!(read(&[VERSION, 0, 0, ACKED, 1, 0]), Err(CommandError::Damaged { size: 6 }));
+        assert_eq!(read(&[]), Err(FORMAT.damaged(0)));
+        assert_eq!(read(&[9, 0, 0]), Err(FormatError::Version { format: &FORMAT, found: 9 }));
+        assert_eq!(read(&[VERSION, 0, 0, 77]), Err(FORMAT.damaged(4)));
+        assert_eq!(read(&[VERSION, 0, 0, ACKED, 1, 0]), Err(FORMAT.damaged(6)));
     }
 }

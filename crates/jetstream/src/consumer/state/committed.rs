@@ -8,9 +8,10 @@ use store::stream::{Removed, StreamStore};
 
 use super::apply::{Applied, Transition};
 use super::backlog::Backlog;
-use super::command::{CommandError, Operation, Operations};
+use super::command::{Operation, Operations};
 use super::definition::Definition;
 use super::displaced::Displaced;
+use super::format::FormatError;
 use super::job::Event;
 use super::progress::State;
 use super::replays::ReplayChange;
@@ -95,7 +96,7 @@ impl Committed {
         store: &dyn StreamStore,
         command: &[u8],
         is_follower: bool,
-    ) -> Result<Applied, CommandError> {
+    ) -> Result<Applied, FormatError> {
         self.dirty = true;
         let transition = Transition::new(&mut self.state, store, self.definition.is_unacknowledged());
         let applied = transition.run(command, is_follower.then_some(&mut self.report))?;

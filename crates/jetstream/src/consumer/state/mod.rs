@@ -12,6 +12,7 @@ pub(super) mod definition;
 pub(super) mod displaced;
 pub(super) mod exhausted;
 pub(super) mod floor;
+pub(super) mod format;
 pub(super) mod info;
 pub(super) mod initial_list;
 pub(super) mod job;

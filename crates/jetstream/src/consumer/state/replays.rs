@@ -81,17 +81,6 @@ impl Signer {
         let tag = str::from_utf8(signature).ok().and_then(|text| u128::from_str_radix(text, 16).ok());
         tag.is_some_and(|tag| self.mac(job).verify_truncated_left(&tag.to_be_bytes()).is_ok())
     }
-
-    pub(crate) fn encode(&self, out: &mut impl Put) {
-        [self.key[0], self.key[1], self.unsigned_up_to].into_iter().for_each(|number| out.put_varint(number));
-    }
-
-    pub(crate) fn decode(reader: &mut Reader<'_>) -> Option<Self> {
-        Some(Self {
-            key: [reader.varint().ok()?, reader.varint().ok()?],
-            unsigned_up_to: reader.varint().ok()?,
-        })
-    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -205,21 +194,22 @@ impl Replays {
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.put_byte(self.signer.is_some().into());
-        self.signer.iter().for_each(|signer| signer.encode(out));
-        out.put_varint(self.count);
-        out.put_varint(self.epoch);
+        let signer = self.signer.iter().flat_map(|own| [own.key[0], own.key[1], own.unsigned_up_to]);
+        signer.chain([self.count, self.epoch]).for_each(|number| out.put_varint(number));
         put_numbers(out, self.receipts.iter());
         put_jobs(out, self.jobs.values());
     }
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Option<Self> {
-        let mut replays = Self {
-            signer: if reader.u8().ok()? == 0 { None } else { Some(Signer::decode(reader)?) },
-            count: reader.varint().ok()?,
-            epoch: reader.varint().ok()?,
-            receipts: read_numbers(reader)?.into(),
-            ..Self::default()
+        let (is_signed, mut number) = (reader.u8().ok()? != 0, || reader.varint().ok());
+        let signer = if is_signed {
+            Some(Signer { key: [number()?, number()?], unsigned_up_to: number()? })
+        } else {
+            None
         };
+        let (count, epoch) = (number()?, number()?);
+        let mut replays =
+            Self { signer, count, epoch, receipts: read_numbers(reader)?.into(), ..Self::default() };
         read_jobs(reader)?.into_iter().for_each(|job| replays.insert(job));
         Some(replays)
     }

@@ -19,7 +19,8 @@ use subject::{Sublist, Visitor};
 
 use crate::command::{encode_consumer, encode_queue_consumer};
 use crate::consumer::{
-    Applied, CommandError, Consumer, Context, Handover, HandoverWriter, Leader, Loss, RemoveReason, Update,
+    Applied, CONSUMER_DELETED, Consumer, Context, FormatError, Handover, HandoverWriter, Leader, Loss,
+    RemoveReason, Update,
 };
 use crate::effect::Effect;
 use crate::limits::Limits;
@@ -279,7 +280,7 @@ impl Consumers {
         ctx: &mut Context<'_>,
         id: u64,
         command: &[u8],
-    ) -> Option<Result<Applied, CommandError>> {
+    ) -> Option<Result<Applied, FormatError>> {
         let is_leading = self.is_leading;
         self.call(ctx, id, |consumer, ctx| {
             let applied = consumer.apply(ctx, command, is_leading)?;
@@ -598,11 +599,11 @@ impl Consumers {
 
     /// Takes over the clients in a handover.
     pub(crate) fn import_handover(&mut self, ctx: &mut Context<'_>, handover: Handover) {
-        for (id, clients) in handover {
+        for (id, clients) in handover.consumers {
             if self.slots.contains_key(&id) {
                 self.call(ctx, id, |consumer, ctx| consumer.import(ctx, clients));
             } else {
-                clients.end_deleted(ctx.effects);
+                clients.end(ctx.effects, CONSUMER_DELETED);
             }
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::duration::Nanos;
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use api::jetstream::stream::Retention;
-use jetstream::consumer::{Consumer, Leader, RemoveReason, StateError};
+use jetstream::consumer::{Consumer, FormatError, Leader, RemoveReason, StateError};
 use jetstream::effect::Effect;
 use store::stream::Meter;
 
@@ -246,10 +246,13 @@ fn states_survive_a_round_trip_and_damage_is_detected() {
     }
     let mut longer = state.clone();
     longer.push(0);
-    assert!(matches!(Consumer::restore(&longer), Err(StateError::Damaged { .. })));
+    assert!(matches!(Consumer::restore(&longer), Err(StateError::Format(FormatError::Damaged { .. }))));
     let mut newer = state;
     newer[0] = 6;
-    assert!(matches!(Consumer::restore(&newer), Err(StateError::Version { found: 6 })));
+    assert!(matches!(
+        Consumer::restore(&newer),
+        Err(StateError::Format(FormatError::Version { found: 6, .. }))
+    ));
 }
 
 fn released_state() -> Vec<u8> {

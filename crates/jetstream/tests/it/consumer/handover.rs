@@ -6,7 +6,7 @@ use api::jetstream::consumer::{ConsumerConfig, ConsumerInfo};
 use api::jetstream::stream::Retention;
 use bytes::{Bytes, BytesMut};
 use jetstream::consumer::{
-    HANDOVER_BYTES_MAX, Handover, HandoverError, HandoverWriter, RemoveReason, cancel_handover,
+    FormatError, HANDOVER_BYTES_MAX, Handover, HandoverWriter, RemoveReason, cancel_handover,
 };
 use jetstream::effect::{Effect, Effects};
 use serde_json::{Value, json};
@@ -72,7 +72,7 @@ impl Group {
     }
 
     fn import(&mut self, handover: &[u8]) {
-        for (id, clients) in Handover::decode(handover, self.leader.world.now).unwrap() {
+        for (id, clients) in Handover::decode(handover, self.leader.world.now).unwrap().consumers {
             assert_eq!(id, ID);
             self.leader.with(|consumer, ctx| consumer.import(ctx, clients));
         }
@@ -360,8 +360,8 @@ fn the_encoding_is_stable_and_damage_is_refused() {
     let cancel = |bytes: &[u8]| cancel_handover(&mut Effects::default(), bytes);
     // A cut between two records leaves a shorter handover.
     assert_eq!((1..handover.len()).filter(|length| cancel(&handover[..*length]).is_ok()).count(), 4);
-    assert_eq!(cancel(&[2]), Err(HandoverError::Version { found: 2 }));
-    assert_eq!(cancel(&[1, 0, 5, 1]), Err(HandoverError::Damaged { size: 4 }));
+    assert!(matches!(cancel(&[2]), Err(FormatError::Version { found: 2, .. })));
+    assert_eq!(cancel(&[1, 0, 5, 1]).unwrap_err().to_string(), "damaged consumer handover of 4 bytes");
     assert_eq!(cancel(&[]), Ok(()));
 }
 
