@@ -70,8 +70,12 @@ impl Consumer {
     /// Creates a consumer from a start whose steps have been taken. Replicas that do so at the same log index get
     /// the same state.
     pub fn started(name: Arc<str>, config: Arc<ConsumerConfig>, created: Timestamp, start: &Start) -> Self {
+        Self::new(Definition::new(name, created, config), start.state(), true)
+    }
+
+    fn new(definition: Arc<Definition>, state: State, is_new: bool) -> Self {
         Self {
-            committed: Committed::new(Definition::new(name, created, config), start.state(), true),
+            committed: Committed::new(definition, state, is_new),
             leader: None,
             standby: Standby::default(),
         }
@@ -119,7 +123,7 @@ impl Consumer {
 
     /// The reported ack floor.
     pub fn ack_floor(&self) -> Position {
-        self.view().1.floor.position()
+        self.view().1.floor
     }
 
     /// The last delivery.
@@ -167,18 +171,6 @@ impl Consumer {
     /// The reply subjects of the pull requests that wait for a message or for its commit. They may repeat.
     pub fn pull_replies(&self) -> impl Iterator<Item = &[u8]> {
         self.leader().filter(|_| self.config().is_pull()).into_iter().flat_map(Leader::pull_replies)
-    }
-
-    pub(crate) fn has_deferred_ack(&self) -> bool {
-        self.leader().is_some_and(Leader::has_deferred_ack)
-    }
-
-    pub(crate) fn exclude_pulls(&mut self) {
-        self.on_leader(Leader::exclude_pulls);
-    }
-
-    pub(crate) fn skip_purged(&mut self, ctx: &Context<'_>, pattern: &[u8], first_left: u64) {
-        self.on_leader(|leader| leader.skip_purged(ctx, pattern, first_left));
     }
 
     /// The consumer's info, without the cluster section, which the engine adds.
@@ -316,11 +308,9 @@ impl Consumer {
         live: bool,
     ) -> Result<Applied, FormatError> {
         let applied = self.committed.apply(ctx.store, command, self.leader.is_none())?;
-        // The stream proposes the key of a durable that returns, so the leader does not wait for that command.
-        let signer = if applied.sets_signer { self.committed.state().signer() } else { None };
-        let is_inherited =
-            signer.is_some_and(|signer| self.on_leader(|leader| leader.inherit_signer(signer)));
-        self.on_leader(|leader| leader.handle_applied(ctx, &applied, live && !is_inherited));
+        if let Some(leader) = &mut self.leader {
+            leader.handle_applied(ctx, &self.committed, &applied, live);
+        }
         self.charge_standby(ctx.outside.limits());
         Ok(applied)
     }
@@ -328,7 +318,7 @@ impl Consumer {
     /// Applies a `Command::Replay`.
     pub(crate) fn apply_replay(&mut self, ctx: &Context<'_>, change: &ReplayChange) {
         self.committed.replay(change);
-        self.on_leader(|leader| leader.handle_replay(change));
+        self.on_leader(|leader| leader.working.replay(change));
         self.charge_standby(ctx.outside.limits());
     }
 
@@ -336,7 +326,7 @@ impl Consumer {
     pub(crate) fn apply_ack_step(&mut self, ctx: &Context<'_>, last: u64, count: u64) -> (Applied, bool) {
         let end = self.committed.state().ack_step_end(last, count.max(1));
         let applied = self.committed.apply_acks(ctx.store, end);
-        self.on_leader(|leader| leader.handle_ack_step(end));
+        self.on_leader(|leader| leader.working.follow_deferred_ack(end, false));
         self.charge_standby(ctx.outside.limits());
         (applied, end == last)
     }
@@ -388,12 +378,8 @@ impl Consumer {
     /// Begins to apply a configuration in steps. Nothing changes before `finish_update`.
     pub fn begin_update(&self, config: Arc<ConsumerConfig>) -> Update {
         let committed = self.committed.state();
-        Update::new(
-            self.config(),
-            committed,
-            if committed.initial.is_some() { committed } else { self.view().0 },
-            config,
-        )
+        let listed = if committed.initial.is_some() { committed } else { self.view().0 };
+        Update::new(self.config(), committed, listed, config)
     }
 
     /// Applies a configuration whose steps have been taken.
@@ -409,7 +395,7 @@ impl Consumer {
     pub(crate) fn reclaim(&mut self, job: u64, subject: &[u8]) {
         let is_wanted = self.filter().matches(subject);
         if self.committed.reclaim(job, is_wanted) {
-            self.on_leader(|leader| leader.handle_reclaimed(job, is_wanted));
+            self.on_leader(|leader| leader.working.reclaim(job, is_wanted));
         }
     }
 
@@ -420,13 +406,7 @@ impl Consumer {
 
     /// Begins a reset to `sequence` in steps. Nothing changes before `finish_reset`.
     pub fn begin_reset(&self, store: &dyn StreamStore, sequence: u64) -> Result<Start, StoreError> {
-        Start::reset(
-            store,
-            self.config().deliver_policy,
-            self.filter(),
-            self.committed.definition().created,
-            sequence,
-        )
+        Start::reset(store, self.committed.definition(), sequence)
     }
 
     /// Completes a reset whose steps have been taken. It forgets all deliveries, and starts a new generation of

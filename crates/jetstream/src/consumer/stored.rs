@@ -7,14 +7,13 @@ use api::jetstream::consumer::{ConsumerConfig, DeliverPolicy};
 use store::Timestamp;
 use store::stream::{Error as StoreError, StreamStore};
 
-use super::Consumer;
 use super::state::backup::{self, DocumentError};
 use super::state::checkpoint::{self, StateError};
-use super::state::committed::Committed;
 use super::state::definition::Definition;
 use super::state::progress::{InitialValues, Position, State};
+use super::{Consumer, Context};
 use crate::snapshot::document::{ConsumerDocument, ConsumerState};
-use crate::version::{ClusterVersion, Feature};
+use crate::version::Feature;
 
 impl Consumer {
     /// Whether the committed state changed since the last call, so that a checkpoint must write it.
@@ -48,11 +47,7 @@ impl Consumer {
     /// Reads what `encode_state` wrote.
     pub fn restore(bytes: &[u8]) -> Result<Self, StateError> {
         let (definition, state) = checkpoint::read(bytes)?;
-        Ok(Self {
-            committed: Committed::new(definition, state, false),
-            leader: None,
-            standby: Default::default(),
-        })
+        Ok(Self::new(definition, state, false))
     }
 
     /// The messages whose dead letter is not confirmed, according to the committed state.
@@ -81,11 +76,7 @@ impl Consumer {
         let state = backup::read(&config, document, range)?;
         let created = document.last_per_subject_created.map_or(created, Timestamp);
         let definition = Definition::new(config.effective_name().into(), created, Arc::new(config));
-        Ok(Self {
-            committed: Committed::new(definition, state, true),
-            leader: None,
-            standby: Default::default(),
-        })
+        Ok(Self::new(definition, state, true))
     }
 
     pub(crate) fn import_unfinished(
@@ -97,23 +88,11 @@ impl Consumer {
         self.committed.rewrite(|_, state| backup::import_unfinished(state, store, pending, exhausted))
     }
 
-    pub(crate) fn restore_parked(&mut self, version: ClusterVersion) {
+    /// Completes a restore once the stream has its messages again. `up_to` is the end of the initial values, if it has any.
+    pub(crate) fn finish_restore(&mut self, ctx: &Context<'_>, up_to: Option<u64>) -> Result<(), StoreError> {
         self.committed.rewrite(|definition, state| {
-            backup::restore_parked(&definition.config, state);
-            state.passed.take_if(|_| !version.allows(Feature::PassedJobs));
-        });
-    }
-
-    pub(crate) fn forget_missing(&mut self, store: &dyn StreamStore) -> Result<(), StoreError> {
-        self.committed.rewrite(|_, state| backup::forget_missing(state, store))
-    }
-
-    pub(crate) fn restore_initial_values(
-        &mut self,
-        store: &dyn StreamStore,
-        up_to: u64,
-    ) -> Result<(), StoreError> {
-        self.committed
-            .rewrite(|definition, state| backup::restore_initial_values(definition, state, store, up_to))
+            state.passed.take_if(|_| !ctx.outside.cluster_version().allows(Feature::PassedJobs));
+            backup::finish(definition, state, ctx.store, up_to)
+        })
     }
 }

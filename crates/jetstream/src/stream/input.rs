@@ -103,7 +103,7 @@ impl Stream {
                 if let Some(id) = stream.consumer_number(consumer) {
                     stream
                         .context(outside, effects)
-                        .call_consumer(id, |consumer, _| consumer.exclude_pulls());
+                        .call_consumer(id, |consumer, _| consumer.on_leader(|leader| leader.exclude_pulls()));
                 }
             }
             Input::Unconfirmed => stream.gets.refuse(effects, &ErrorCode::CLUSTER_NOT_LEADER.into()),

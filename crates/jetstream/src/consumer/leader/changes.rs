@@ -13,7 +13,6 @@ use crate::consumer::state::apply::Applied;
 use crate::consumer::state::committed::Committed;
 use crate::consumer::state::definition::Definition;
 use crate::consumer::state::progress::InitialValues;
-use crate::consumer::state::replays::{ReplayChange, Signer};
 use crate::consumer::state::settings::{is_queue_worker, keeps_messages};
 use crate::consumer::state::update::Update;
 
@@ -30,13 +29,16 @@ impl Leader {
     pub(in crate::consumer) fn handle_applied(
         &mut self,
         ctx: &mut Context<'_>,
+        committed: &Committed,
         applied: &Applied,
         live: bool,
     ) {
         if let Some(sequence) = applied.acked_up_to {
             self.working.follow_deferred_ack(sequence, true);
         }
-        if !live {
+        // The stream proposes the key of a durable that returns, so the leader does not wait for that command.
+        let signer = if applied.sets_signer { committed.state().signer() } else { None };
+        if signer.is_some_and(|signer| self.working.inherit_signer(signer)) || !live {
             return;
         }
         let acked: u64 = applied.acked.iter().map(|range| range.end() + 1 - range.start()).sum();
@@ -54,23 +56,10 @@ impl Leader {
         self.working.journal.release_committed(ctx);
     }
 
-    /// A key was committed. Returns true if this leader has not proposed it.
-    pub(in crate::consumer) fn inherit_signer(&mut self, signer: Signer) -> bool {
-        self.working.inherit_signer(signer)
-    }
-
-    pub(in crate::consumer) fn handle_replay(&mut self, change: &ReplayChange) {
-        self.working.replay(change);
-    }
-
     /// The new consumer has initial values that its committed state lacks.
     pub(in crate::consumer) fn handle_listed(&mut self, initial: Option<InitialValues>) {
         self.working.set_initial(initial);
         self.recount();
-    }
-
-    pub(in crate::consumer) fn handle_ack_step(&mut self, last: u64) {
-        self.working.follow_deferred_ack(last, false);
     }
 
     pub(in crate::consumer) fn handle_removed(
@@ -174,10 +163,6 @@ impl Leader {
                 self.working.remember_passed(ctx);
             }
         }
-    }
-
-    pub(in crate::consumer) fn handle_reclaimed(&mut self, job: u64, is_wanted: bool) {
-        self.working.reclaim(job, is_wanted);
     }
 
     pub(in crate::consumer) fn handle_update(

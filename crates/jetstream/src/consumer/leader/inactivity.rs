@@ -23,22 +23,14 @@ const LATE: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct Inactivity {
     /// When inactivity is checked next.
-    due: Option<Timestamp>,
+    pub(super) due: Option<Timestamp>,
     active_at: Timestamp,
-    has_expired: bool,
+    pub(super) has_expired: bool,
 }
 
 impl Inactivity {
     pub(super) fn new(now: Timestamp) -> Self {
         Self { due: None, active_at: now, has_expired: false }
-    }
-
-    pub(super) fn first_timeout(&self) -> Option<Timestamp> {
-        self.due
-    }
-
-    pub(super) fn has_expired(&self) -> bool {
-        self.has_expired
     }
 
     /// Records activity of a client.

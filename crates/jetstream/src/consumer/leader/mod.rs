@@ -65,7 +65,7 @@ use crate::waiting::{Charge, may_park};
 /// A consumer while this replica leads its stream.
 #[derive(Debug)]
 pub struct Leader {
-    working: WorkingCopy,
+    pub(super) working: WorkingCopy,
     cursor: Cursor,
     reader: Reader,
     receivers: Receivers,

@@ -70,7 +70,7 @@ pub(super) struct Pulls {
     reply_bytes: usize,
     no_wait: usize,
     /// No timeout comes before this one.
-    timeout: Option<Timestamp>,
+    pub(super) timeout: Option<Timestamp>,
     /// When `make_room` last swept the queue.
     swept: Option<Timestamp>,
     /// When a request last expired or received a message.
@@ -122,10 +122,6 @@ impl Pulls {
             self.add(pull, policy);
         }
         self.active_at = active_at;
-    }
-
-    pub(super) fn first_timeout(&self) -> Option<Timestamp> {
-        self.timeout
     }
 
     /// Frees the memory of a queue that has become empty.

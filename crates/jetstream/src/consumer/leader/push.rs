@@ -26,7 +26,7 @@ pub(super) struct Push {
     is_dismissed: bool,
     /// The last turn in which the receiver was checked for congestion.
     seen: u64,
-    heartbeat_at: Option<Timestamp>,
+    pub(super) heartbeat_at: Option<Timestamp>,
     flow: Option<FlowControl>,
 }
 
@@ -67,10 +67,6 @@ impl Push {
 
     pub(super) fn is_bound(&self) -> bool {
         self.active
-    }
-
-    pub(super) fn first_timeout(&self) -> Option<Timestamp> {
-        self.heartbeat_at
     }
 
     /// Whether a message may be sent to the subject now.

@@ -61,7 +61,7 @@ impl Receivers {
     }
 
     pub(super) fn is_abandoned(&self) -> bool {
-        self.inactivity.has_expired()
+        self.inactivity.has_expired
     }
 
     /// Records activity of a client.
@@ -131,9 +131,11 @@ impl Receivers {
     }
 
     pub(super) fn first_timeout(&self) -> Option<Timestamp> {
-        let (pin, push) =
-            (self.pinning.get().map(|pin| pin.until), self.push.as_deref().and_then(Push::first_timeout));
-        [self.pulls.first_timeout(), self.inactivity.first_timeout(), pin, push].into_iter().flatten().min()
+        let (pin, push) = (
+            self.pinning.get().map(|pin| pin.until),
+            self.push.as_deref().and_then(|push| push.heartbeat_at),
+        );
+        [self.pulls.timeout, self.inactivity.due, pin, push].into_iter().flatten().min()
     }
 
     /// Runs the timers that are due. Heartbeats report `searched`. Returns true if a pin has ended.
@@ -156,10 +158,10 @@ impl Receivers {
         {
             push.request_acks(ctx, definition);
         }
-        if self.pulls.first_timeout().is_some_and(|due| due <= now) {
+        if self.pulls.timeout.is_some_and(|due| due <= now) {
             self.pulls.handle_timeout(ctx, now, last);
         }
-        if self.inactivity.first_timeout().is_some_and(|due| due <= now) {
+        if self.inactivity.due.is_some_and(|due| due <= now) {
             self.inactivity.handle_timeout(ctx, definition, state, &mut self.pulls, now);
         }
         is_unpinned

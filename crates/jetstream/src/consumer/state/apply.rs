@@ -73,7 +73,7 @@ impl<'a> Transition<'a> {
             let pending = self.state.pending.len();
             self.apply(operation, operations.at, cause);
             if let Some(report) = &mut report {
-                report.floor.observe(self.state, operation, self.state.pending.len() < pending);
+                report.follow_floor(self.state, operation, self.state.pending.len() < pending);
             }
         }
         Ok(self.applied)

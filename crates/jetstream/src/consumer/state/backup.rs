@@ -14,7 +14,7 @@ use store::Timestamp;
 use store::stream::{Error as StoreError, StreamStore};
 
 use super::definition::Definition;
-use super::job::Event;
+use super::job::{Event, JobState};
 use super::listing::Listing;
 use super::passed::Passed;
 use super::progress::{Cause, DeadLetterLog, PARKED_LISTED_MAX, Pending, Position, State, clean};
@@ -130,8 +130,13 @@ pub(crate) fn read(
                 return Err(DocumentError::Pending { sequence: *sequence });
             }
             let (at, count) = (Timestamp(message.timestamp), deliveries(sequence));
-            state.redelivered += u64::from(count > 1);
-            state.pending.insert(*sequence, Pending::new(message.sequence, at, count));
+            // As pending messages, the parked ones would all be redelivered at once, whatever their keys.
+            if at == NEVER_DELIVERED && count == 1 && config.ack_policy == AckPolicy::Explicit {
+                state.parked.insert(*sequence);
+            } else {
+                state.redelivered += u64::from(count > 1);
+                state.pending.insert(*sequence, Pending::new(message.sequence, at, count));
+            }
         }
     }
     if !held_back.is_empty() && config.ack_policy == AckPolicy::Explicit {
@@ -144,12 +149,18 @@ pub(crate) fn read(
         passed.truncate(last);
         state.passed = Some(Box::new(passed));
     }
-    let given_up = redelivered.keys().filter(|sequence| {
-        (first..=position.stream).contains(*sequence) && !state.pending.contains_key(*sequence)
-    });
-    state.exhausted = given_up.map(|sequence| (*sequence, deliveries(sequence))).collect();
+    for sequence in redelivered.keys().filter(|own| (first..=position.stream).contains(*own)) {
+        if state.state_of(*sequence) == JobState::Absent {
+            state.exhausted.insert(*sequence, deliveries(sequence));
+        }
+    }
     if let Some(dead_letters) = dead_letters {
-        state.restore_dead_letters(dead_letters);
+        // The counter must have room to grow.
+        state.dead_letters.get_or_insert_default().stored = dead_letters.stored.min(SEQUENCE_MAX);
+        for (sequence, PendingDeadLetter { terminated }) in &dead_letters.pending {
+            let cause = terminated.as_ref().map_or(Cause::MaxDeliver, |text| Cause::Terminated(clean(text)));
+            state.apply(*sequence, &Event::GiveUp(cause));
+        }
         if !dead_letters.replays.is_empty() {
             let replays = Replays::decode(&mut Reader::new(&dead_letters.replays));
             let is_possible = |own: &Replays| {
@@ -189,41 +200,26 @@ pub(crate) fn import_unfinished(
     Ok(())
 }
 
-/// Forgets the messages that the restore has left out, such as expired ones.
-pub(crate) fn forget_missing(state: &mut State, store: &dyn StreamStore) -> Result<(), StoreError> {
+/// Forgets the messages that the restore has left out, such as expired ones, and lists the initial values up to `up_to` again.
+pub(crate) fn finish(
+    definition: &Definition,
+    state: &mut State,
+    store: &dyn StreamStore,
+    up_to: Option<u64>,
+) -> Result<(), StoreError> {
     let mut missing = Vec::new();
     for sequence in state.held(0..=ALIAS - 1) {
         missing.extend(store.subject_of(sequence)?.is_none().then_some(sequence));
     }
     missing.into_iter().for_each(|sequence| _ = state.apply(sequence, &Event::Remove));
-    Ok(())
-}
-
-/// Lists the initial values that are left, once the stream has its messages again.
-pub(crate) fn restore_initial_values(
-    definition: &Definition,
-    state: &mut State,
-    store: &dyn StreamStore,
-    up_to: u64,
-) -> Result<(), StoreError> {
-    let (next, up_to) = (state.delivered.stream.saturating_add(1), up_to.min(store.state().last_sequence));
-    if definition.config.deliver_policy != DeliverPolicy::LastPerSubject || next > up_to {
-        return Ok(());
+    let (next, up_to) =
+        (state.delivered.stream.saturating_add(1), up_to.unwrap_or(0).min(store.state().last_sequence));
+    if definition.config.deliver_policy == DeliverPolicy::LastPerSubject && next <= up_to {
+        let mut listing = Listing::new(&definition.settings.filter, next..=up_to);
+        listing.complete(store)?;
+        state.initial = listing.initial_values(up_to).map(Box::new);
     }
-    let mut listing = Listing::new(&definition.settings.filter, next..=up_to);
-    listing.complete(store)?;
-    state.initial = listing.initial_values(up_to).map(Box::new);
     Ok(())
-}
-
-/// Parks the messages again that were parked at the time of the backup. As pending messages they would all be
-/// redelivered at once, whatever their keys.
-pub(crate) fn restore_parked(config: &ConsumerConfig, state: &mut State) {
-    let State { pending, parked, .. } = state;
-    let was_parked = |_: &u64, own: &mut Pending| own.at == NEVER_DELIVERED && own.count == 1;
-    if config.ack_policy == AckPolicy::Explicit {
-        parked.extend(pending.extract_if(.., was_parked).map(|(sequence, _)| sequence));
-    }
 }
 
 impl DeadLetterLog {
@@ -240,19 +236,6 @@ impl DeadLetterLog {
             self.replays.encode(&mut replays);
         }
         DeadLetters { stored: self.stored, pending: pending.collect(), replays }
-    }
-}
-
-impl State {
-    /// Gives up the listed messages that are pending.
-    fn restore_dead_letters(&mut self, document: &DeadLetters) {
-        // The counter must have room to grow.
-        self.dead_letters.get_or_insert_default().stored = document.stored.min(SEQUENCE_MAX);
-        for (sequence, PendingDeadLetter { terminated }) in &document.pending {
-            let cause =
-                terminated.as_ref().map_or(Cause::MaxDeliver, |reason| Cause::Terminated(clean(reason)));
-            self.apply(*sequence, &Event::GiveUp(cause));
-        }
     }
 }
 

@@ -165,7 +165,7 @@ impl Committed {
         let is_reclaimed = self.state.reclaim(job, is_wanted);
         if is_reclaimed {
             self.dirty = true;
-            self.report.floor.limit_to(&self.state);
+            self.report.limit_floor(&self.state);
         }
         is_reclaimed
     }
@@ -176,7 +176,7 @@ impl Committed {
             self.displaced.insert(&self.definition.settings, *sequence, None, *pending);
         }
         self.state.purge(up_to);
-        self.report.floor.finished(&self.state, up_to);
+        self.report.finished(&self.state, up_to);
     }
 
     pub(crate) fn update(&mut self, update: &Update) {
@@ -186,7 +186,7 @@ impl Committed {
         }
         self.definition = Definition::new(Arc::clone(name), *created, Arc::clone(update.config()));
         if update.refilter(&mut self.state) {
-            self.report.floor.limit_to(&self.state);
+            self.report.limit_floor(&self.state);
         }
         self.dirty = true;
     }
@@ -206,6 +206,6 @@ impl Committed {
             // These positions lie beyond deliveries that are now undone. The log restores them if those commit.
             self.report.forget_skipped();
         }
-        self.report.floor.limit_to(&self.state);
+        self.report.limit_floor(&self.state);
     }
 }

@@ -70,27 +70,25 @@ impl Deref for Exhausted {
     }
 }
 
-impl FromIterator<(u64, u32)> for Exhausted {
-    fn from_iter<T: IntoIterator<Item = (u64, u32)>>(messages: T) -> Self {
-        let mut all = Self::default();
-        messages.into_iter().for_each(|(sequence, count)| all.insert(sequence, count));
-        all
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn of(messages: &[(u64, u32)]) -> Exhausted {
+        let mut all = Exhausted::default();
+        messages.iter().for_each(|(sequence, count)| all.insert(*sequence, *count));
+        all
+    }
+
     #[test]
     fn the_counters_follow_every_change() {
-        let mut all = Exhausted::from_iter([(1, 1), (2, 3), (3, ACKED_AND_KEPT), (4, 1), (5, 2)]);
+        let mut all = of(&[(1, 1), (2, 3), (3, ACKED_AND_KEPT), (4, 1), (5, 2)]);
         assert_eq!((all.unacked(), all.redelivered()), (4, 2));
         all.insert(4, ACKED_AND_KEPT);
         assert!(all.remove(2) && !all.remove(2));
         assert_eq!((all.unacked(), all.redelivered()), (2, 1));
         assert!(all.remove_up_to(3) && !all.remove_up_to(3));
-        assert_eq!(all, Exhausted::from_iter([(4, ACKED_AND_KEPT), (5, 2)]));
+        assert_eq!(all, of(&[(4, ACKED_AND_KEPT), (5, 2)]));
         assert!(all.remove_up_to(9) && all == Exhausted::default());
     }
 }

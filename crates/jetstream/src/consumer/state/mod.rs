@@ -11,7 +11,6 @@ pub(super) mod committed;
 pub(super) mod definition;
 pub(super) mod displaced;
 pub(super) mod exhausted;
-pub(super) mod floor;
 pub(super) mod format;
 pub(super) mod info;
 pub(super) mod initial_list;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use api::jetstream::consumer::{ConsumerConfig, DeliverPolicy};
-use store::Timestamp;
-use store::stream::{Error, Filter, StreamStore};
+use store::stream::{Error, StreamStore};
 
+use super::definition::Definition;
 use super::listing::Listing;
 use super::progress::State;
 use super::sequences::Sequences;
@@ -51,18 +51,18 @@ impl Start {
         Self { sequence: None, listing: Some(listing), last: store.state().last_sequence, sweep: None }
     }
 
-    /// Begins the search for a reset to `sequence`. `last_per_subject` applies to the messages from before `created`.
+    /// Begins the search for a reset to `sequence`. `last_per_subject` applies to the messages from before its creation.
     pub(crate) fn reset(
         store: &dyn StreamStore,
-        policy: DeliverPolicy,
-        filter: &Filter,
-        created: Timestamp,
+        consumer: &Definition,
         sequence: u64,
     ) -> Result<Self, Error> {
-        let listing = match policy {
-            DeliverPolicy::LastPerSubject => {
-                Some(Listing::new(filter, sequence..=store.sequence_at(created)?.saturating_sub(1)))
-            }
+        let Definition { config, settings, created, .. } = consumer;
+        let listing = match config.deliver_policy {
+            DeliverPolicy::LastPerSubject => Some(Listing::new(
+                &settings.filter,
+                sequence..=store.sequence_at(*created)?.saturating_sub(1),
+            )),
             _ => None,
         };
         Ok(Self { sequence: Some(sequence), listing, last: store.state().last_sequence, sweep: None })

@@ -195,7 +195,9 @@ fn skip_purged(ctx: &mut Context<'_>, pattern: &[u8]) {
     let end = ctx.state.store.state().last_sequence + 1;
     let first_left = left.map_or(end, |message| message.sequence);
     let (consumers, mut ctx) = ctx.consumers();
-    consumers.for_each(&mut ctx, |consumer, ctx| consumer.skip_purged(ctx, pattern, first_left));
+    consumers.for_each(&mut ctx, |consumer, ctx| {
+        consumer.on_leader(|leader| leader.skip_purged(ctx, pattern, first_left))
+    });
 }
 
 /// The error of nats-server for deleting a missing message. It differs between the storage types.

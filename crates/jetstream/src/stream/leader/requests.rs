@@ -390,7 +390,11 @@ fn awaits_ack(ctx: &Context<'_>, request: &Request) -> bool {
         return false;
     };
     let consumers = &ctx.state.consumers;
-    consumers.find(consumer).and_then(|id| consumers.get(id)).is_some_and(Consumer::has_deferred_ack)
+    consumers
+        .find(consumer)
+        .and_then(|id| consumers.get(id))
+        .and_then(Consumer::leader)
+        .is_some_and(|own| own.has_deferred_ack())
 }
 
 /// Whether a direct get asks for one message that no pending command can change. Reads of a key-value bucket

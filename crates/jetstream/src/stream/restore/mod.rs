@@ -218,9 +218,7 @@ impl Restore {
         let (consumers, mut ctx) = self.stream.state.consumers_mut(&mut env);
         for id in Vec::from_iter(consumers.iter_with_ids().map(|(id, _)| id)) {
             let finished = consumers.call(&mut ctx, id, |consumer, ctx| {
-                consumer.forget_missing(ctx.store)?;
-                let up_to = self.initial_values.get(&id);
-                up_to.map_or(Ok(()), |up_to| consumer.restore_initial_values(ctx.store, *up_to))?;
+                consumer.finish_restore(ctx, self.initial_values.get(&id).copied())?;
                 // The list itself is a small part of its charge. The rest is allocated by the first checkpoint.
                 let (limits, bytes) = (ctx.outside.limits(), consumer.initial_bytes(ctx.outside.limits()));
                 if bytes > 0 && !limits.has_spare_memory(bytes) {
@@ -354,9 +352,8 @@ impl Restore {
         };
         name.clone_into(&mut config.name);
         let range = (self.stream.state.store.state().first_sequence, self.state.last_seq);
-        let mut consumer = Consumer::from_document(config, state, range, outside.now())
+        let consumer = Consumer::from_document(config, state, range, outside.now())
             .map_err(|error: DocumentError| failed("failed to set the state of", &error))?;
-        consumer.restore_parked(outside.cluster_version());
         let id = self.stream.state.consumers.next_id();
         consumer.open_letters().for_each(|sequence| self.held.entry(sequence).or_default().push(id));
         self.initial_values.extend(state.last_per_subject_up_to.map(|up_to| (id, up_to)));

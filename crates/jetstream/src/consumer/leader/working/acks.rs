@@ -26,7 +26,7 @@ impl WorkingCopy {
     fn finish(&mut self, sequence: u64, event: &Event, operation: Operation, now: Timestamp) {
         let Some(change) = self.apply(sequence, event, None) else { return };
         if change.from.is_pending() {
-            self.report.floor.finished(&self.state, sequence);
+            self.report.finished(&self.state, sequence);
         }
         self.journal.record(operation, now);
     }
@@ -75,8 +75,8 @@ impl WorkingCopy {
             changed = true;
             self.apply(first, &Event::Ack, None);
         }
-        if changed || sequence > self.report.floor.position().stream {
-            self.report.floor.finished_up_to(&self.state, sequence);
+        if changed || sequence > self.report.floor.stream {
+            self.report.finished_up_to(&self.state, sequence);
         }
         changed
     }

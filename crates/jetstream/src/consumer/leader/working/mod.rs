@@ -22,7 +22,6 @@ use crate::consumer::state::command::Operation;
 use crate::consumer::state::committed::Committed;
 use crate::consumer::state::definition::Definition;
 use crate::consumer::state::displaced::Displaced;
-use crate::consumer::state::floor::AckFloor;
 use crate::consumer::state::job::{Await, Change, Event, JobState};
 use crate::consumer::state::key::Key;
 use crate::consumer::state::passed::{Advance, Passed};
@@ -39,7 +38,7 @@ use crate::waiting::SET_COPIES;
 pub(super) const READ_AGAIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-pub(super) struct WorkingCopy {
+pub(crate) struct WorkingCopy {
     definition: Arc<Definition>,
     state: State,
     /// The due jobs, in the order of their redelivery.
@@ -192,7 +191,7 @@ impl WorkingCopy {
             let awaits = if tracked { Await::Ack(holder) } else { Await::Apply };
             self.apply(sequence, &Event::Deliver { position, at, awaits }, Some((&candidate.message).into()));
             if !tracked {
-                self.report.floor = AckFloor::of(&self.state);
+                self.report.floor = self.state.floor();
                 self.state.apply_delivery(sequence);
             }
             Operation::Delivered { first: sequence, count: 1, position }
@@ -226,7 +225,7 @@ impl WorkingCopy {
     /// Drops a parked message, which stays in the stream.
     pub(super) fn unpark(&mut self, sequence: u64, source: Source<'_>, now: Timestamp) {
         if self.apply(sequence, &Event::Unpark, Some(source)).is_some() {
-            self.report.floor.finished(&self.state, sequence);
+            self.report.finished(&self.state, sequence);
             self.journal.record(Operation::Unparked { sequence }, now);
         }
     }
@@ -237,15 +236,15 @@ impl WorkingCopy {
         self.displace(ctx, job, Some(subject));
         self.unpark(job, Source { subject, headers: b"" }, now);
         if self.apply(job, &Event::Ack, None).is_some_and(|change| change.from.is_pending()) {
-            self.report.floor.finished(&self.state, job);
+            self.report.finished(&self.state, job);
         }
         self.journal.record(Operation::Acked { first: job, count: 1 }, now);
     }
 
     /// Follows [`Committed::reclaim`].
-    pub(super) fn reclaim(&mut self, job: u64, is_wanted: bool) {
+    pub(crate) fn reclaim(&mut self, job: u64, is_wanted: bool) {
         if self.state.reclaim(job, is_wanted) && is_wanted {
-            self.report.floor.limit_to(&self.state);
+            self.report.limit_floor(&self.state);
             let (settings, drained_at) = (&self.definition.settings, self.drained_at());
             let now = self.scheduler().map(Scheduler::now).unwrap_or_default();
             (self.scheduler, self.is_ready) =
@@ -275,7 +274,7 @@ impl WorkingCopy {
     }
 
     /// Follows an applied replay.
-    pub(super) fn replay(&mut self, change: &ReplayChange) {
+    pub(crate) fn replay(&mut self, change: &ReplayChange) {
         let messages = || change.jobs.iter().map(|job| &job.message);
         for own in messages() {
             // An earlier replay of the job may have been purged while it ran.
@@ -344,7 +343,7 @@ impl WorkingCopy {
         }
         self.scheduler.iter_mut().for_each(|own| own.purge(up_to));
         self.state.purge(up_to);
-        self.report.floor.finished(&self.state, up_to);
+        self.report.finished(&self.state, up_to);
         self.is_ready = true;
     }
 
@@ -381,7 +380,7 @@ impl WorkingCopy {
         self.advance(now);
         let has_other_jobs = update.refilter(&mut self.state);
         if has_other_jobs {
-            self.report.floor.limit_to(&self.state);
+            self.report.limit_floor(&self.state);
         }
         self.deadlines.rebuild(&self.state, &definition.settings);
         let (old, new) = (&self.definition.settings, &definition.settings);

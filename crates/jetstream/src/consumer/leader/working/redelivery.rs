@@ -89,7 +89,7 @@ impl WorkingCopy {
     }
 
     /// Handles `-NAK`. Returns whether it has ended an attempt.
-    pub(crate) fn nak(
+    pub(in crate::consumer::leader) fn nak(
         &mut self,
         ctx: &mut Context<'_>,
         delivery: Delivery,
@@ -149,7 +149,7 @@ impl WorkingCopy {
     }
 
     /// Reads a queued message. `None` means that it cannot be delivered again, and has left the queue.
-    pub(crate) fn redelivery(
+    pub(in crate::consumer::leader) fn redelivery(
         &mut self,
         ctx: &mut Context<'_>,
         reader: &mut Reader,
