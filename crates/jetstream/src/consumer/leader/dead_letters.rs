@@ -79,7 +79,7 @@ impl DeadLetterQueue {
 
     /// Schedules a dead letter, unless it is scheduled already.
     pub(super) fn add(&mut self, sequence: u64, at: Timestamp) {
-        if self.waiting.get(sequence).or(self.in_flight.get(sequence)).is_none() {
+        if self.waiting.get(sequence).is_none() && self.in_flight.get(sequence).is_none() {
             self.waiting.set(sequence, at);
         }
     }

@@ -282,7 +282,7 @@ impl Iterator for Operations<'_> {
         if operation.is_none() {
             self.reader = Reader::new(&[]);
         }
-        Some(operation.ok_or(FORMAT.damaged(self.size)))
+        Some(operation.ok_or_else(|| FORMAT.damaged(self.size)))
     }
 }
 

@@ -24,7 +24,7 @@ pub enum FormatError {
 impl Format {
     /// The version of an encoded value, and a reader of the rest.
     pub(crate) fn open<'a>(&'static self, bytes: &'a [u8]) -> Result<(u8, Reader<'a>), FormatError> {
-        match *bytes.first().ok_or(self.damaged(0))? {
+        match *bytes.first().ok_or_else(|| self.damaged(0))? {
             version @ 1.. if version <= self.version_max => Ok((version, Reader::new(&bytes[1..]))),
             found => Err(FormatError::Version { format: self, found }),
         }

@@ -370,6 +370,9 @@ fn a_worker_that_keeps_an_order_begins_with_the_jobs_in_flight() {
 
 /// Lets something happen to a queue with a source while a subject has no worker.
 fn disturb(bench: &mut Bench, random: &mut Random, subject: &str) {
+    if bench.stream.consumer("m").is_none() {
+        return;
+    }
     publish(bench, &[subject]);
     match random.below(6) {
         0 | 1 => copy(bench),
@@ -380,6 +383,17 @@ fn disturb(bench: &mut Bench, random: &mut Random, subject: &str) {
         }
         _ => {}
     }
+}
+
+fn begin_term(bench: &mut Bench, restarts: bool) {
+    if restarts {
+        bench.checkpoint();
+        bench.restart();
+    } else {
+        bench.stream.follow(&mut bench.world, &mut bench.effects);
+        bench.stream.lead(&mut bench.world, &mut bench.effects);
+    }
+    bench.settle();
 }
 
 #[test]
@@ -428,9 +442,7 @@ fn each_job_is_finished_once_through_any_moves_of_its_subject() {
                 10 | 11 => {
                     let previous = std::mem::replace(&mut owners[subject], worker);
                     apply_filter(&mut bench, &owners, previous);
-                    if has_source {
-                        disturb(&mut bench, &mut random, SUBJECTS[subject]);
-                    }
+                    disturb(&mut bench, &mut random, SUBJECTS[subject]);
                     apply_filter(&mut bench, &owners, worker);
                 }
                 12 if seed % 4 == 1 => {
@@ -441,22 +453,11 @@ fn each_job_is_finished_once_through_any_moves_of_its_subject() {
                 12 => {
                     delete(&mut bench, WORKERS[worker]);
                     running.retain(|_, (holder, _)| *holder != worker);
-                    if has_source {
-                        disturb(&mut bench, &mut random, SUBJECTS[subject]);
-                    }
+                    disturb(&mut bench, &mut random, SUBJECTS[subject]);
                     apply_filter(&mut bench, &owners, worker);
                 }
                 13 | 14 if has_source => copy(&mut bench),
-                15 => {
-                    bench.checkpoint();
-                    bench.restart();
-                    bench.settle();
-                }
-                _ => {
-                    bench.stream.follow(&mut bench.world, &mut bench.effects);
-                    bench.stream.lead(&mut bench.world, &mut bench.effects);
-                    bench.settle();
-                }
+                choice => begin_term(&mut bench, choice == 15),
             }
         }
         assert_eq!(finished.len() as u64, bench.stream.state().last_sequence, "seed {seed}");
