@@ -24,7 +24,10 @@ import { store } from './shop.js';
 const MARKUP = '<b>bold</b>';
 const RETRY_LATER = `-NAK {"delay": ${3600e9}}`;
 const TENANT = '{ user: acme, password: acme, permissions { publish: "$JS.API.CONSUMER.JOBS.*.SHARED.w.acme" } }';
-const accounts = ACCOUNTS.replace('{ user: ops, password: ops }', `$&, ${TENANT}`);
+const accounts = ACCOUNTS.replace('{ user: ops, password: ops }', `$&, ${TENANT}`).replace(
+  'EMPTY {',
+  '$& stamp: jobs,',
+);
 const [server, browser] = await Promise.all([
   Server.start('solo', `jetstream { store_dir: "%DIR%" }\n${accounts}`),
   launch(),
@@ -329,3 +332,15 @@ scenario("a publisher's header is readable, and not called verified", async (pag
   await go(page, 'streams/STAMPED/messages?seq=3', '"login":1');
   assert.equal(await page.getByRole('heading', { name: 'Publisher' }).count(), 0);
 });
+
+scenario(
+  "the server's own stamp is readable",
+  async (page) => {
+    const publisher = await server.connect('newcomer');
+    await api(publisher, 'STREAM.CREATE.jobs', { name: 'jobs' });
+    await store(publisher, 'jobs', '');
+    await go(page, 'streams/jobs/messages?seq=1', 'according to Myelin-Publisher');
+    assert.deepEqual([await fact(page, 'Account'), await fact(page, 'User')], ['EMPTY', 'newcomer']);
+  },
+  { user: 'newcomer' },
+);
