@@ -210,7 +210,11 @@ impl Setup {
     /// Checks the length of a page. `path` is the subject after `CONSUMER.JOBS.`.
     pub(super) fn expect_page(&mut self, path: &str, body: Value, length: usize) {
         let page = self.ask(&format!("CONSUMER.JOBS.{path}"), body);
-        assert_eq!(page["keys"].as_array().or(page["jobs"].as_array()).map(Vec::len), Some(length), "{page}");
+        assert_eq!(
+            page["keys"].as_array().or_else(|| page["jobs"].as_array()).map(Vec::len),
+            Some(length),
+            "{page}"
+        );
     }
 
     /// Creates `K`. Every other key is overwritten, and `K.quiet` is its oldest one.

@@ -203,7 +203,7 @@ impl Run {
     pub(super) fn check_image(&mut self, image: &Image) -> Checked {
         if &*image.status.account == NEIGHBOUR {
             let digests = self.clients.neighbour.as_mut().map(|own| &mut own.digests);
-            let digests = digests.or(self.clients.tenants.as_mut().map(|own| &mut own.digests));
+            let digests = digests.or_else(|| self.clients.tenants.as_mut().map(|own| &mut own.digests));
             return digests.filter(|_| !self.round.has_lost_majority).map_or(Ok(()), |own| own.check(image));
         }
         let stream = self.clients.streams.get_mut(&image.config.name);

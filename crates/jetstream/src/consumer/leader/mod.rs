@@ -91,7 +91,7 @@ impl Leader {
         // A crash may have lost deliveries that were sent before their commit, and a checkpoint lacks the time of the last.
         let drained_at = match committed.report().delivered_at {
             _ if !is_fresh && !holds_deliveries(ctx, definition) => Some(now),
-            last => last.or((committed.state().delivered.consumer > 0).then_some(now)),
+            last => last.or_else(|| (committed.state().delivered.consumer > 0).then_some(now)),
         };
         let mut leader = Self {
             working: WorkingCopy::new(committed, Journal::default(), now, drained_at),
