@@ -108,7 +108,7 @@ Groups and their cases (default: all but mqtt5, disk, steady, scale, readings an
   readings   readings-r1 readings-failover
   shapes     shapes-readers shapes-watchers-1 shapes-watchers-5 shapes-streams shapes-volume shapes-holds
              shapes-holds-memory
-  (no group) mqtt-fleet r3-tenants
+  (no group) mqtt-fleet r3-tenants r3-stamp-cost
 
 Stores are created in TMPDIR: point it at the disk you want to measure. The cli cases run `nats` from PATH,
 and the r3-leader cases and the workloads, disk, steady and scale groups `bench-driver`, which is built from testing/bench/driver.
@@ -376,10 +376,20 @@ mod tests {
         assert_eq!(
             read("compare --ours a --reference b").unwrap().cases.len(),
             all().count()
-                - ["disk", "steady", "scale", "readings", "shapes", "mqtt5", "mqtt-fleet", "r3-tenants"]
-                    .map(|name| find(name).unwrap().len())
-                    .iter()
-                    .sum::<usize>()
+                - [
+                    "disk",
+                    "steady",
+                    "scale",
+                    "readings",
+                    "shapes",
+                    "mqtt5",
+                    "mqtt-fleet",
+                    "r3-tenants",
+                    "r3-stamp-cost"
+                ]
+                .map(|name| find(name).unwrap().len())
+                .iter()
+                .sum::<usize>()
         );
         assert!(matches!(read("sync --directory /x").unwrap().command, Command::Sync { .. }));
     }

@@ -242,6 +242,13 @@ fn compare_measures_a_replicated_stream() {
 }
 
 #[test]
+fn compare_measures_stamps_with_myelin_on_both_sides() {
+    let reference = format!("--reference {}", testkit::broker().display());
+    let results = compare_with(program(), "r3-stamp-cost", &reference);
+    assert_measured(&results, "r3-stamp-cost", &["CPU per plain publish", "stamped to plain"]);
+}
+
+#[test]
 #[ignore = "long"]
 fn long_compare_measures_every_cluster_case() {
     let results = compare_workloads("", "cluster", "");

@@ -111,6 +111,8 @@ pub(crate) enum Case {
     Mqtt(Mqtt, Version),
     /// Very many persistent MQTT sessions on three servers.
     Fleet,
+    /// Publishes to an R3 stream, without and with a stamp.
+    Stamps,
     /// JWT users and accounts.
     OperatorMode(OperatorMode),
     /// Something with streams.
@@ -351,7 +353,11 @@ pub(crate) fn defaults() -> impl Iterator<Item = (&'static str, Case)> {
 /// All cases.
 pub(crate) fn all() -> impl Iterator<Item = (&'static str, Case)> {
     let named_only = MQTT_5.into_iter().chain(DISK).chain(STEADY).chain(SCALE).chain(READINGS).chain(SHAPES);
-    defaults().chain(named_only).chain([("mqtt-fleet", Case::Fleet), ("r3-tenants", Case::Tenants)])
+    defaults().chain(named_only).chain([
+        ("mqtt-fleet", Case::Fleet),
+        ("r3-tenants", Case::Tenants),
+        ("r3-stamp-cost", Case::Stamps),
+    ])
 }
 
 /// The case or the group of cases with this name.
@@ -389,7 +395,7 @@ impl Case {
     pub(crate) fn controls_servers(self) -> bool {
         matches!(self, Self::Replicated(_) | Self::Transport(_) | Self::Mqtt(..) | Self::OperatorMode(_))
             || matches!(self, Self::Workload(_) | Self::Readings(_) | Self::Shape(_) | Self::Fleet)
-            || self == Self::Tenants
+            || matches!(self, Self::Tenants | Self::Stamps)
             || matches!(self, Self::JetStream(case) if case.restarts())
     }
 
@@ -420,6 +426,7 @@ impl Case {
             Self::Mqtt(case, version) => return case.run(version, Launcher { program, pinning }, settings),
             Self::Fleet => return fleet::run(Launcher { program, pinning }, settings),
             Self::Tenants => return jetstream::tenants::run(Launcher { program, pinning }, settings),
+            Self::Stamps => return jetstream::stamps::cost(Launcher { program, pinning }, settings),
             Self::OperatorMode(case) => return case.run(Launcher { program, pinning }, settings),
             Self::Workload(case) => return case.run(Launcher { program, pinning }, settings),
             Self::Readings(case) => return case.run(Launcher { program, pinning }, settings),
@@ -447,6 +454,7 @@ impl Case {
             | Self::Transport(_)
             | Self::Mqtt(..)
             | Self::Fleet
+            | Self::Stamps
             | Self::OperatorMode(_)
             | Self::Readings(_)
             | Self::Shape(_)

@@ -10,6 +10,7 @@ mod kv;
 mod publish;
 mod replicated;
 mod scale;
+pub(super) mod stamps;
 mod start;
 mod steady;
 pub(super) mod tenants;
