@@ -7,7 +7,7 @@ use api::jetstream::consumer::{ConsumerInfo, DeliverPolicy};
 use api::jetstream::stream::{Retention, StreamConfig};
 
 use super::consumer::{ConsumerHistory, ConsumerKind, Existence};
-use super::stream::{Batch, FIRED, StreamHistory, operation_of};
+use super::stream::{Batch, FIRED, StreamHistory, check_stamp, operation_of};
 use crate::cluster::Contents;
 use crate::message::text;
 use crate::rule::{Checked, ensure};
@@ -41,6 +41,7 @@ impl StreamHistory {
         let known_last = self.last_sequence;
         for (sequence, message) in &contents.messages {
             self.check_message(*sequence, &text(&message.subject), &text(&message.payload))?;
+            check_stamp(&message.headers, &message.payload)?;
             ensure!(!self.removed.contains(sequence), Returned, "{}: {sequence} is back", self.name);
             let stamp = message.timestamp.0.cast_unsigned().saturating_sub(EPOCH);
             ensure!(
@@ -94,7 +95,7 @@ impl StreamHistory {
             "the copy of {} holds {copied:?}",
             self.name
         );
-        Ok(())
+        copy.messages.values().try_for_each(|message| check_stamp(&message.headers, &message.payload))
     }
 
     /// After a permitted loss, the history starts again from the stream's present contents.

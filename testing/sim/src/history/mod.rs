@@ -23,5 +23,7 @@ pub(crate) use key_rules::{KeyRule, Options, Rate};
 pub(crate) use neighbour::Neighbour;
 pub(crate) use ordering::{KEY_HEADER, KeyOrder};
 pub(crate) use restore_points::{Promise, RestorePoints};
-pub(crate) use stream::{Batch, FIRED, Published, Purge, StreamHistory, operation_of};
+pub(crate) use stream::{
+    Batch, FIRED, Published, Purge, STAMP, StreamHistory, check_stamp, operation_of, stamp_of,
+};
 pub(crate) use tenants::{BACKOFF, Call, NOT_FINALIZED, Tenants};

@@ -7,7 +7,7 @@ use crate::cluster::Contents;
 use crate::time::Clock;
 
 /// An upper bound for a message's headers and storage overhead.
-const OVERHEAD_MAX: usize = 200;
+const OVERHEAD_MAX: usize = 250;
 
 impl StreamHistory {
     pub(super) fn may_be_gone(

@@ -7,6 +7,7 @@ use api::jetstream::stream::StreamConfig;
 use super::consumer::{ConsumerHistory, Existence};
 use super::digests::Digests;
 use super::register::Register;
+use crate::message::text;
 use crate::rule::{Checked, ensure, violation};
 use crate::time::Clock;
 
@@ -16,6 +17,23 @@ pub(crate) const FIRED: &str = ".fired";
 /// Every payload starts with the number of its publish.
 pub(crate) fn operation_of(payload: &str) -> Option<u64> {
     payload.split_once(':')?.0.parse().ok()
+}
+
+/// The header in which a broker names the publisher.
+pub(crate) const STAMP: &str = "Myelin-Publisher";
+
+/// Every third publish has a stamp of its own.
+pub(crate) fn stamp_of(payload: &[u8]) -> Option<String> {
+    let operation = operation_of(&text(payload)).filter(|own| own.is_multiple_of(3))?;
+    Some(format!(r#"{{"user":"u{operation}"}}"#))
+}
+
+/// Each copy of a message has the stamp of its publish, and no other.
+pub(crate) fn check_stamp(headers: &[u8], payload: &[u8]) -> Checked {
+    let (headers, expected) = (text(headers), stamp_of(payload));
+    let found = headers.lines().filter_map(|line| line.strip_prefix(STAMP)?.strip_prefix(": "));
+    ensure!(found.eq(expected.as_deref()), Content, "{:.40} has the headers {headers:?}", text(payload));
+    Ok(())
 }
 
 #[derive(Debug, Default)]

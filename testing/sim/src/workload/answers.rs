@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::clients::{Clients, Delivery, Request};
 use super::configs::COPY;
-use crate::history::{ConsumerKind, StreamHistory, operation_of};
+use crate::history::{ConsumerKind, StreamHistory, check_stamp, operation_of};
 use crate::message::{DEAD_LETTERS, INBOX, Message, text};
 use crate::rule::{Checked, ensure, violation};
 
@@ -18,7 +18,7 @@ impl Clients {
             message.to.strip_prefix(DEAD_LETTERS).and_then(|names| names.split_once('.'))
         {
             self.receive_dead_letter(stream, consumer, &message);
-            return Ok(());
+            return check_stamp(message.headers.as_bytes(), &message.body);
         }
         let Some(operation) = message.to.strip_prefix(INBOX).and_then(|number| number.parse().ok()) else {
             return Ok(());
@@ -137,6 +137,7 @@ impl Clients {
         let sequence =
             sequence.parse().map_err(|error| violation!(Content, "answer {operation}: {error}"))?;
         self.direct_gets += 1;
+        check_stamp(message.headers.as_bytes(), &message.body)?;
         let payload = text(&message.body);
         let checked = self.stream(stream).check_message(sequence, subject, &payload);
         // A mirror answers for its deleted origin until it learns of the next one.
@@ -166,6 +167,7 @@ impl Clients {
         let sequence =
             tokens.ok_or_else(|| violation!(Content, "{reply} is not an ack subject"))?.stream_sequence;
         self.stream(&stream).check_message(sequence, &message.subject, &text(&message.body))?;
+        check_stamp(message.headers.as_bytes(), &message.body)?;
         let (may_lose_data, is_only_copy) =
             (self.stream(&stream).may_lose_data, self.stream(&stream).fewest_replicas() == 1);
         let arrival = self.last_operation;

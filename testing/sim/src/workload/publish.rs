@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::clients::{Clients, Request};
 use super::configs::{self, BUCKET};
-use crate::history::{Batch, FIRED, KEY_HEADER, Published};
+use crate::history::{Batch, FIRED, KEY_HEADER, Published, STAMP, stamp_of};
 use crate::message::{Message, text};
 use crate::time::{SECOND, api_time};
 
@@ -20,10 +20,13 @@ impl Clients {
     fn record_and_send(
         &mut self,
         name: &str,
-        message: Message,
+        mut message: Message,
         details: Published,
         request: Option<Request>,
     ) -> u64 {
+        if let Some(stamp) = stamp_of(&message.body) {
+            message.add_header(STAMP, stamp);
+        }
         let stream = &self.streams[name];
         let needing = stream.consumers.iter().filter(|(_, consumer)| consumer.will_need(&message.subject));
         let published = Published {
