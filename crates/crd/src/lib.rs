@@ -20,6 +20,7 @@ pub mod nats_restore;
 pub mod nats_user;
 pub mod rbac;
 mod reference;
+pub mod stamp;
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::CustomResourceExt;

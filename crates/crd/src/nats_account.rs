@@ -14,6 +14,7 @@ use crate::limits::Limits;
 use crate::nats_cluster::auth::Permissions;
 use crate::nats_cluster::jetstream::AccountJetStream;
 pub use crate::reference::{Key, Reference};
+use crate::stamp::Stamp;
 
 /// Keeps an account configured while data in it has to be deleted.
 pub const FINALIZER: &str = "myelin.dev/account";
@@ -62,6 +63,9 @@ pub struct NatsAccountSpec {
     /// Connection and traffic limits. Unlimited if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<Limits>,
+    /// Subjects whose messages name their verified publisher. None if omitted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stamp: Option<Stamp>,
     /// Subjects offered to other accounts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
@@ -157,7 +161,6 @@ impl Export {
 /// A subject taken from another account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new("self.type == 'Service' || !self.share").message("share needs type Service"))]
 pub struct Import {
     /// The type of the export.
     #[serde(rename = "type")]
@@ -171,7 +174,7 @@ pub struct Import {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub to: Option<String>,
-    /// Tells the service which client sent each request.
+    /// Tells a service which client sent each request, and lets the stamps of verified publishers pass.
     #[serde(default)]
     pub share: bool,
 }

@@ -8,6 +8,7 @@ spec:
     accounts:
       - name: APP
         users: [{ name: app, passwordSecretRef: { name: users, key: app } }]
+        stamp: { subjects: [jobs.>], trustedLeafnodes: [edge.*] }
   networkPolicy: {}
   gateway:
     authSecretRef: { name: gateway }
@@ -32,6 +33,7 @@ spec:
         handshakeFirst: true
         denyImports: [private.>]
         denyExports: [local.>]
+        trustStamps: true
       - name: cloud
         account: APP
         urls: ["wss://cloud.example.com/edge"]

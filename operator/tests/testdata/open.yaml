@@ -4,7 +4,7 @@ metadata:
   name: open
 spec:
   replicas: 1
-  auth: {mode: None, allowAnonymous: true}
+  auth: {mode: None, allowAnonymous: true, stamp: {subjects: [jobs.>]}}
   routes: {tls: {disabled: true}}
   disruption: {mode: "Off"}
   serviceAccount: {create: false, name: existing}

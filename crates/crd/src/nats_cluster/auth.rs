@@ -8,6 +8,7 @@ use super::jetstream::AccountJetStream;
 use super::links::KeyRef;
 use crate::common::{Duration, SecretKeyRef};
 use crate::limits::Limits;
+use crate::stamp::Stamp;
 
 /// How clients prove who they are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -61,6 +62,8 @@ impl AuthMode {
         .message("in auth.mode Jwt, accounts and users are JWTs: remove auth.accounts and auth.systemUsers"),
     validation = Rule::new("(self.mode == 'Jwt') == (oldSelf.mode == 'Jwt')")
         .message("auth.mode cannot change to or from Jwt, because every account would get another identity: create a new NatsCluster"),
+    validation = Rule::new("!has(self.stamp) || self.mode in ['Token', 'None']")
+        .message("auth.stamp requires auth.mode Token or None: otherwise set stamp in the account"),
     validation = Rule::new("!has(self.serviceAccounts) || self.mode in ['Config', 'Callout']")
         .message("auth.serviceAccounts requires auth.mode Config or Callout"),
     validation = Rule::new("!has(self.accounts) || self.accounts.all(a, a.name != self.systemAccount)")
@@ -89,6 +92,9 @@ pub struct Auth {
     #[schemars(length(max = 64))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub accounts: Vec<Account>,
+    /// In modes Token and None, the subjects whose messages name their verified publisher. None if omitted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stamp: Option<Stamp>,
     /// Lets NatsUsers log in with ServiceAccount tokens. Adding or removing it restarts the servers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_accounts: Option<ServiceAccountLogin>,
@@ -183,6 +189,7 @@ impl Default for Auth {
             system_account: default_system_account(),
             accounts: Vec::new(),
             system_users: Vec::new(),
+            stamp: None,
             service_accounts: None,
             token_secret_ref: None,
             callout: None,
@@ -213,6 +220,9 @@ pub struct Account {
     /// Connection and traffic limits of the account. Unlimited if omitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<Limits>,
+    /// Subjects whose messages name their verified publisher. None if omitted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stamp: Option<Stamp>,
 }
 
 /// A user with a password or an NKey.

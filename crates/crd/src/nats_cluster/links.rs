@@ -219,6 +219,9 @@ pub struct LeafnodeRemote {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 256)))]
     pub deny_exports: Vec<String>,
+    /// Keeps the stamps of the hub's messages. Otherwise they name this link as their publisher.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub trust_stamps: bool,
 }
 
 /// TLS of a gateway, leafnode or MQTT listener.

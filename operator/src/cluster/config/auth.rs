@@ -69,6 +69,9 @@ pub fn render(root: &mut Value, cluster: &NatsCluster, inputs: &Inputs<'_>) -> R
     if let Some(user) = &cluster.spec.clients.no_auth_user {
         root.insert("no_auth_user", user);
     }
+    if let Some(stamp) = &auth.stamp {
+        root.insert("stamp", entries::stamp(stamp));
+    }
     if let Some(settings) = &auth.jwt {
         let trust = inputs.sources.jwt.as_ref().ok_or(Error::Incomplete("operator JWT"))?;
         operator_mode(root, cluster, settings, trust);
@@ -156,6 +159,9 @@ fn account(cluster: &NatsCluster, account: &Account, inputs: &Inputs<'_>) -> Res
     let mut block = Value::from([("users", users)]);
     if let Some(limits) = &account.limits {
         block.insert("limits", entries::account_limits(limits)?);
+    }
+    if let Some(stamp) = &account.stamp {
+        block.insert("stamp", entries::stamp(stamp));
     }
     if cluster.jetstream().is_some()
         && (is_managed || account.jetstream.is_some())

@@ -6,6 +6,7 @@ use crd::limits::{Limits, RateLimit};
 use crd::nats_cluster::auth::{ConnectionType, Permissions, SubjectRules};
 use crd::nats_cluster::sizes::bytes;
 use crd::nats_cluster::validate::SpecError;
+use crd::stamp::Stamp;
 
 use crate::credentials::manager_user;
 use crate::error::Error;
@@ -54,6 +55,23 @@ pub fn manager(account: &str, hash: &str) -> Value {
     let mut entry = password_user(&manager_user(account), hash);
     entry.insert("permissions", permissions);
     entry
+}
+
+/// A `stamp` block.
+#[must_use]
+pub fn stamp(stamp: &Stamp) -> Value {
+    let mut block = Value::map();
+    for (name, list) in [
+        ("subjects", &stamp.subjects),
+        ("trusted_leafnodes", &stamp.trusted_leafnodes),
+        ("trusted_routes", &stamp.trusted_routes),
+        ("trusted_gateways", &stamp.trusted_gateways),
+    ] {
+        if !list.is_empty() {
+            block.insert(name, list.clone());
+        }
+    }
+    block
 }
 
 /// A `permissions` block.

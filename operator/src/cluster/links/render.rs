@@ -118,6 +118,9 @@ fn remote(spec: &LeafnodeRemote, hub: &Hub, files: &mut Files) -> Value {
             entry.insert(name, subjects.clone());
         }
     }
+    if spec.trust_stamps {
+        entry.insert("trust_stamps", true);
+    }
     entry
 }
 

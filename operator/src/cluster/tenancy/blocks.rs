@@ -85,6 +85,9 @@ pub fn account(spec: &NatsAccountSpec, has_jetstream: bool) -> Result<Value, Fai
     if let Some(limits) = &spec.limits {
         block.insert("limits", entries::account_limits(limits)?);
     }
+    if let Some(stamp) = &spec.stamp {
+        block.insert("stamp", entries::stamp(stamp));
+    }
     Ok(block)
 }
 

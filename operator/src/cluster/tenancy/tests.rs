@@ -172,6 +172,27 @@ fn an_invalid_spec_fails_alone_and_keeps_the_last_valid_one() {
 }
 
 #[test]
+fn the_server_reads_an_accounts_stamp_and_the_share_of_a_stream_import() {
+    let stamp = json!({"subjects": ["jobs.>"], "trustedLeafnodes": ["nats.edge.*"], "trustedRoutes": ["r"], "trustedGateways": ["g"]});
+    let exports = json!([{"type": "Stream", "subject": "jobs.>", "public": true}]);
+    let imports =
+        json!([{"type": "Stream", "subject": "jobs.>", "accountRef": reference("nats/a"), "share": true}]);
+    let accounts = vec![
+        account("nats/a", json!({"stamp": stamp, "exports": exports})),
+        account("nats/b", json!({"imports": imports})),
+    ];
+    let options = load(&build(&open(), accounts, Vec::new()));
+    let expected = config::options::Stamp {
+        subjects: vec!["jobs.>".into()],
+        trusted_leafnodes: vec!["nats.edge.*".into()],
+        trusted_routes: vec!["r".into()],
+        trusted_gateways: vec!["g".into()],
+    };
+    assert_eq!((&options.accounts[0].stamp, &options.accounts[1].stamp), (&Some(expected), &None));
+    assert!(options.accounts[1].imports[0].share);
+}
+
+#[test]
 fn a_private_export_never_turns_public() {
     let export =
         json!({"exports": [{"type": "Service", "subject": "price.*", "accounts": [reference("blue/a")]}]});
