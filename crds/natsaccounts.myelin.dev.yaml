@@ -296,7 +296,7 @@ spec:
                       type: object
                     share:
                       default: false
-                      description: Tells the service which client sent each request.
+                      description: Tells a service which client sent each request, and lets the stamps of verified publishers pass.
                       type: boolean
                     subject:
                       description: The subject in the exporting account.
@@ -320,9 +320,6 @@ spec:
                   - subject
                   - type
                   type: object
-                  x-kubernetes-validations:
-                  - message: share needs type Service
-                    rule: self.type == 'Service' || !self.share
                 maxItems: 64
                 type: array
               jetstream:
@@ -419,6 +416,46 @@ spec:
                         nullable: true
                         type: integer
                     type: object
+                type: object
+              stamp:
+                description: Subjects whose messages name their verified publisher. None if omitted.
+                nullable: true
+                properties:
+                  subjects:
+                    description: The subjects to stamp, with wildcards.
+                    items:
+                      maxLength: 256
+                      pattern: ^(([^\s.>][^\s.]*|>[^\s.]+)\.)*[^\s.]+$
+                      type: string
+                    maxItems: 256
+                    minItems: 1
+                    type: array
+                  trustedGateways:
+                    description: Names of clusters that do not stamp, whose messages stay as they are.
+                    items:
+                      maxLength: 512
+                      minLength: 1
+                      type: string
+                    maxItems: 256
+                    type: array
+                  trustedLeafnodes:
+                    description: Users of leafnodes whose stamps are kept. A name may end in `*`, as in `<namespace>.<NatsUser>.*`.
+                    items:
+                      maxLength: 512
+                      minLength: 1
+                      type: string
+                    maxItems: 256
+                    type: array
+                  trustedRoutes:
+                    description: Names of servers that do not stamp, such as nats-server, whose messages stay as they are.
+                    items:
+                      maxLength: 512
+                      minLength: 1
+                      type: string
+                    maxItems: 256
+                    type: array
+                required:
+                - subjects
                 type: object
             required:
             - clusterRef

@@ -758,6 +758,46 @@ spec:
                           minLength: 1
                           pattern: ^[A-Za-z0-9_-]+$
                           type: string
+                        stamp:
+                          description: Subjects whose messages name their verified publisher. None if omitted.
+                          nullable: true
+                          properties:
+                            subjects:
+                              description: The subjects to stamp, with wildcards.
+                              items:
+                                maxLength: 256
+                                pattern: ^(([^\s.>][^\s.]*|>[^\s.]+)\.)*[^\s.]+$
+                                type: string
+                              maxItems: 256
+                              minItems: 1
+                              type: array
+                            trustedGateways:
+                              description: Names of clusters that do not stamp, whose messages stay as they are.
+                              items:
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                              maxItems: 256
+                              type: array
+                            trustedLeafnodes:
+                              description: Users of leafnodes whose stamps are kept. A name may end in `*`, as in `<namespace>.<NatsUser>.*`.
+                              items:
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                              maxItems: 256
+                              type: array
+                            trustedRoutes:
+                              description: Names of servers that do not stamp, such as nats-server, whose messages stay as they are.
+                              items:
+                                maxLength: 512
+                                minLength: 1
+                                type: string
+                              maxItems: 256
+                              type: array
+                          required:
+                          - subjects
+                          type: object
                         users:
                           description: Users of the account.
                           items:
@@ -979,6 +1019,46 @@ spec:
                         nullable: true
                         type: string
                     type: object
+                  stamp:
+                    description: In modes Token and None, the subjects whose messages name their verified publisher. None if omitted.
+                    nullable: true
+                    properties:
+                      subjects:
+                        description: The subjects to stamp, with wildcards.
+                        items:
+                          maxLength: 256
+                          pattern: ^(([^\s.>][^\s.]*|>[^\s.]+)\.)*[^\s.]+$
+                          type: string
+                        maxItems: 256
+                        minItems: 1
+                        type: array
+                      trustedGateways:
+                        description: Names of clusters that do not stamp, whose messages stay as they are.
+                        items:
+                          maxLength: 512
+                          minLength: 1
+                          type: string
+                        maxItems: 256
+                        type: array
+                      trustedLeafnodes:
+                        description: Users of leafnodes whose stamps are kept. A name may end in `*`, as in `<namespace>.<NatsUser>.*`.
+                        items:
+                          maxLength: 512
+                          minLength: 1
+                          type: string
+                        maxItems: 256
+                        type: array
+                      trustedRoutes:
+                        description: Names of servers that do not stamp, such as nats-server, whose messages stay as they are.
+                        items:
+                          maxLength: 512
+                          minLength: 1
+                          type: string
+                        maxItems: 256
+                        type: array
+                    required:
+                    - subjects
+                    type: object
                   systemAccount:
                     default: SYS
                     description: Name of the system account.
@@ -1151,6 +1231,8 @@ spec:
                   rule: self.mode != 'Jwt' || (!has(self.accounts) && !has(self.systemUsers))
                 - message: 'auth.mode cannot change to or from Jwt, because every account would get another identity: create a new NatsCluster'
                   rule: (self.mode == 'Jwt') == (oldSelf.mode == 'Jwt')
+                - message: 'auth.stamp requires auth.mode Token or None: otherwise set stamp in the account'
+                  rule: '!has(self.stamp) || self.mode in [''Token'', ''None'']'
                 - message: auth.serviceAccounts requires auth.mode Config or Callout
                   rule: '!has(self.serviceAccounts) || self.mode in [''Config'', ''Callout'']'
                 - message: 'the system account cannot be listed in auth.accounts: use auth.systemUsers, or give the account in auth.accounts another name'
@@ -3008,6 +3090,9 @@ spec:
                           - key
                           - name
                           type: object
+                        trustStamps:
+                          description: Keeps the stamps of the hub's messages. Otherwise they name this link as their publisher.
+                          type: boolean
                         urls:
                           description: Addresses of the hub, as `nats-leaf://`, `tls://`, `ws://` or `wss://` URLs without credentials.
                           items:
