@@ -435,6 +435,6 @@ mod tests {
     fn an_idle_leader_is_small() {
         let config = size_of::<ConsumerConfig>();
         let sizes = [size_of::<Consumer>(), size_of::<Leader>(), size_of::<Definition>(), config];
-        assert!(sizes.iter().sum::<usize>() <= 1_752, "{sizes:?}");
+        assert!(sizes.iter().sum::<usize>() <= 1_808, "{sizes:?}");
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use testkit::jetstream::{CONFIG, JetStream, ack_subject};
 use testkit::jetstream_cluster::{JetStreamCluster, recovers};
-use testkit::{Server, Target};
+use testkit::{Builder, Server, Target};
 
 const HOUR: u64 = 3_600_000_000_000;
 
@@ -100,7 +100,7 @@ async fn permissions_confine_a_tenant_to_its_key_and_a_user_who_may_not_pull_to_
 
 #[tokio::test]
 async fn metrics_cover_the_named_and_the_largest_keys_of_a_consumer_with_rules() {
-    let server = Server::start(&Target::myelin(), CONFIG).await;
+    let server = Builder::new(&Target::myelin()).config(CONFIG).monitoring().start().await;
     let mut js = JetStream::connect(&server).await;
     js.stream(stream(1)).await;
     js.consumer("JOBS", workers("")).await;

@@ -231,7 +231,7 @@ impl Rate {
         })?;
         Ok(Some(Self {
             interval: Duration::from_secs_f64(1.0 / rate),
-            burst: burst.unwrap_or(rate.ceil() as u32),
+            burst: burst.unwrap_or_else(|| rate.ceil() as u32),
         }))
     }
 }

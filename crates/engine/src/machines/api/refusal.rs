@@ -29,11 +29,8 @@ pub(super) fn refuse_path(ctx: Ctx, outgoing: &mut Outgoing, error: ApiError) {
     let Some(call) = Call::parse(&path) else { return ctx.ignore() };
     let [account, _] = call.names();
     match call.operation {
-        Operation::AccountStreamMove if ctx.may_move(account) => {
-            fail::<response::StreamUpdate>(ctx, outgoing, error)
-        }
-        Operation::AccountStreamCancelMove if ctx.may_move(account) => {
-            fail::<response::StreamCancelMove>(ctx, outgoing, error)
+        Operation::AccountStreamMove | Operation::AccountStreamCancelMove if !ctx.may_move(account) => {
+            ctx.ignore()
         }
         Operation::AccountPurge
         | Operation::MetaLeaderStepdown
@@ -45,10 +42,19 @@ pub(super) fn refuse_path(ctx: Ctx, outgoing: &mut Outgoing, error: ApiError) {
         {
             ctx.ignore()
         }
+        operation => refuse_operation(ctx, outgoing, operation, error),
+    }
+}
+
+/// Answers with this error, in the response type of the operation.
+fn refuse_operation(ctx: Ctx, outgoing: &mut Outgoing, operation: Operation, error: ApiError) {
+    match operation {
         Operation::Problems => fail::<api::jetstream::health::Problems>(ctx, outgoing, error),
         Operation::Info => fail::<response::AccountInfo>(ctx, outgoing, error),
         Operation::StreamCreate => fail::<response::StreamCreate>(ctx, outgoing, error),
-        Operation::StreamUpdate => fail::<response::StreamUpdate>(ctx, outgoing, error),
+        Operation::StreamUpdate | Operation::AccountStreamMove => {
+            fail::<response::StreamUpdate>(ctx, outgoing, error)
+        }
         Operation::StreamNames => fail::<response::StreamNames>(ctx, outgoing, error),
         Operation::StreamList => fail::<response::StreamList>(ctx, outgoing, error),
         Operation::StreamInfo => fail::<response::StreamInfoPage>(ctx, outgoing, error),
@@ -64,7 +70,9 @@ pub(super) fn refuse_path(ctx: Ctx, outgoing: &mut Outgoing, error: ApiError) {
         }
         Operation::StreamPeerEvacuate => fail::<response::StreamEvacuatePeer>(ctx, outgoing, error),
         Operation::StreamLeaderStepdown => fail::<response::StreamLeaderStepdown>(ctx, outgoing, error),
-        Operation::StreamCancelMove => fail::<response::StreamCancelMove>(ctx, outgoing, error),
+        Operation::StreamCancelMove | Operation::AccountStreamCancelMove => {
+            fail::<response::StreamCancelMove>(ctx, outgoing, error)
+        }
         Operation::ConsumerLeaderStepdown => fail::<response::ConsumerLeaderStepdown>(ctx, outgoing, error),
         Operation::ConsumerPeerRemove => fail::<response::ConsumerRemovePeer>(ctx, outgoing, error),
         Operation::ConsumerPeerEvacuate => fail::<response::ConsumerEvacuatePeer>(ctx, outgoing, error),
@@ -88,9 +96,7 @@ pub(super) fn refuse_path(ctx: Ctx, outgoing: &mut Outgoing, error: ApiError) {
             fail::<response::MetaServerRemove>(ctx, outgoing, error)
         }
         Operation::ServerEvacuate => fail::<response::MetaServerEvacuate>(ctx, outgoing, error),
-        Operation::AccountStreamMove
-        | Operation::AccountStreamCancelMove
-        | Operation::ServerDigest
+        Operation::ServerDigest
         | Operation::MetaUpgradeFinalize
         | Operation::BackupInfo
         | Operation::BackupCreate

@@ -53,6 +53,12 @@ pub(super) struct Statistics {
     recent: RecentOutcomes,
 }
 
+/// The next initial value to deliver, or the first message after them. `None` for a consumer without initial values.
+fn next_initial(state: &State) -> Option<u64> {
+    let initial = state.initial.as_ref()?;
+    Some(initial.sequences.after(state.delivered.stream).next().unwrap_or(initial.up_to + 1))
+}
+
 impl Leader {
     pub(crate) fn health(
         &mut self,
@@ -70,11 +76,7 @@ impl Leader {
         let parked = statistics.oldest_parked.age_of_held(ctx, state, state.parked.first());
         let mut unread = Some(Nanos::ZERO);
         if info.num_pending > state.parked.len() as u64 {
-            let initial = state
-                .initial
-                .as_ref()
-                .map(|own| own.sequences.after(state.delivered.stream).next().unwrap_or(own.up_to + 1));
-            let from = initial.unwrap_or(0).max(self.cursor.searched() + 1);
+            let from = next_initial(state).unwrap_or(0).max(self.cursor.searched() + 1);
             unread = statistics.oldest_waiting.age(ctx, &settings.filter, from);
         }
         let older = |one: Option<Nanos>, other: Option<Nanos>| Some(one?.max(other?));
