@@ -37,7 +37,7 @@ pub(crate) fn name_of<'a>(form: &OrderingKey, subject: &'a [u8]) -> Cow<'a, [u8]
         [position] => token(position).map(Cow::from),
         _ => positions.iter().map(token).collect::<Option<Vec<_>>>().map(|tokens| tokens.join(&b'.').into()),
     };
-    name.unwrap_or(subject.into())
+    name.unwrap_or_else(|| subject.into())
 }
 
 pub(crate) fn key_of(ordering: &OrderingKey, subject: &[u8], header_block: &[u8]) -> Key {

@@ -172,7 +172,7 @@ impl Scheduler {
             return Some(Hold::Order);
         }
         let is_stopped = policy.is_stopped(share) && !share.due.contains(job);
-        share.hold(policy.rule_of(share)).or(is_stopped.then_some(Hold::Retries))
+        share.hold(policy.rule_of(share)).or_else(|| is_stopped.then_some(Hold::Retries))
     }
 
     /// The first parked and the first pending job of a key from this one on.

@@ -102,9 +102,10 @@ impl WorkingCopy {
         advisory::naked(ctx, &self.definition, delivery);
         let has_failed = self.end_attempt(sequence);
         let delays = self.definition.config.nak_delays();
-        let backoff = delays.get((count as usize).saturating_sub(1)).or(delays.last()).map(|delay| delay.0);
+        let backoff =
+            delays.get((count as usize).saturating_sub(1)).or_else(|| delays.last()).map(|delay| delay.0);
         let backoff = backoff.filter(|_| count < self.definition.settings.deliver_max);
-        match delay.filter(|delay| *delay > 0).or(backoff.filter(|delay| *delay > 0)) {
+        match delay.filter(|delay| *delay > 0).or_else(|| backoff.filter(|delay| *delay > 0)) {
             Some(delay) => self.delay_retry(sequence, delay, now),
             None if count >= self.definition.settings.deliver_max => self.give_up(ctx, sequence),
             None => {
