@@ -426,10 +426,8 @@ fn each_job_is_finished_once_through_any_moves_of_its_subject() {
                     for (job, reply) in fetch(&mut bench, WORKERS[worker], if is_draining { 100 } else { 2 })
                     {
                         assert!(!finished.contains(&job), "seed {seed}: {job} has finished");
-                        assert!(
-                            running.insert(job, (worker, reply)).is_none(),
-                            "seed {seed}: {job} is running"
-                        );
+                        let other = running.insert(job, (worker, reply));
+                        assert!(other.is_none(), "seed {seed}: {job} is running");
                     }
                 }
                 choice @ 6..10 => {
