@@ -50,7 +50,7 @@ impl ReplicatedState {
             consumers.call(&mut ctx, id, |consumer, ctx| {
                 consumer.on_leader(|leader| leader.skip_to_first_match(ctx))
             });
-            Ok(())
+            state.keep_order(env, id)
         })?;
         Ok(Outcome::ConsumerConfigured { id })
     }
@@ -75,6 +75,9 @@ impl ReplicatedState {
         self.after_search(env, update, Update::step, move |state, env, update| {
             let (consumers, mut ctx) = state.consumers_mut(env);
             let old_filter = consumers.update(&mut ctx, id, update).filter(|_| unneeded == Unneeded::Remove);
+            if has_new_filter {
+                state.keep_order(env, id)?;
+            }
             let Some(filter) = old_filter else { return Ok(()) };
             if !is_worker {
                 state.remove_copied(env)?;
@@ -100,6 +103,7 @@ impl ReplicatedState {
             self.after_search(env, start, Start::step, move |state, env, start| {
                 let (consumers, mut ctx) = state.consumers_mut(env);
                 consumers.call(&mut ctx, id, |consumer, ctx| consumer.finish_reset(ctx, start));
+                state.keep_order(env, id)?;
                 match unneeded {
                     Unneeded::Remove => state.remove_unneeded(env, filter, 0, Some(id)),
                     Unneeded::Keep => Ok(()),

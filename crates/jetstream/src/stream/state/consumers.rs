@@ -510,6 +510,18 @@ impl Consumers {
 
     /// Notifies the consumers whose current or earlier filter may match a removed message.
     pub(crate) fn removed(&mut self, ctx: &mut Context<'_>, removed: &Removed, reason: RemoveReason) {
+        self.removed_for(ctx, removed, reason, |_| true);
+    }
+
+    /// Notifies only the consumers that `is_told` selects.
+    #[inline]
+    pub(super) fn removed_for(
+        &mut self,
+        ctx: &mut Context<'_>,
+        removed: &Removed,
+        reason: RemoveReason,
+        is_told: impl Fn(&Consumer) -> bool,
+    ) {
         self.forget_left_over(removed.sequence..=removed.sequence);
         if self.slots.is_empty() {
             return;
@@ -521,7 +533,7 @@ impl Consumers {
             ids.dedup();
         }
         for id in ids {
-            let Some(slot) = self.slots.get_mut(&id) else { continue };
+            let Some(slot) = self.slots.get_mut(&id).filter(|slot| is_told(&slot.consumer)) else { continue };
             slot.consumer.handle_removed(ctx, removed, reason);
             if slot.consumer.leader().is_some_and(Leader::is_ready) {
                 self.ready.insert(id);

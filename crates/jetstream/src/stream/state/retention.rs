@@ -203,6 +203,13 @@ impl ReplicatedState {
                         state.remove(env, sequence, RemoveReason::Acked)?;
                     } else if is_worker {
                         state.note_finished(sequence, &subject);
+                        // A worker that is writing its dead letter no longer runs it.
+                        if is_finished
+                            && state.is_finished(sequence)
+                            && !state.dead_letters.is_held(sequence, Some(id))
+                        {
+                            state.end_elsewhere(env, sequence, subject);
+                        }
                     }
                 }
                 (done, from) = (done + 1, 0);

@@ -368,6 +368,38 @@ fn a_worker_that_keeps_an_order_begins_with_the_jobs_in_flight() {
     }
 }
 
+#[test]
+fn a_job_that_two_workers_have_ends_for_both_with_the_first_ack() {
+    for (limit, case) in ["max_ack_pending", "max_ack_pending_per_subject"]
+        .into_iter()
+        .flat_map(|own| (0..12).map(move |case| (own, case)))
+    {
+        let (has_source, is_new, order) = (case & 1 == 1, case & 2 == 2, case / 4);
+        let mut bench = queue(has_source);
+        let next = |filter| json!({"durable_name": "next", "ack_policy": "explicit", "filter_subject": filter, limit: 1});
+        assign(&mut bench, "first", &["x"]);
+        if !is_new {
+            put(&mut bench, next("s.y")).unwrap();
+        }
+        publish(&mut bench, &["x"; 2]);
+        let mut replies = vec![fetch(&mut bench, "first", 1)[&1].clone()];
+        assign(&mut bench, "first", &[]);
+        put(&mut bench, next("s.x")).unwrap();
+        if order > 0 {
+            replies.insert(order - 1, fetch(&mut bench, "next", 1)[&1].clone());
+        }
+        replies.iter().zip(["+ACK", "-NAK"]).for_each(|(reply, body)| answer(&mut bench, reply, body));
+        assert_eq!(sequences(&mut bench, "first"), [0; 0], "{limit} {case}");
+        assert_eq!(sequences(&mut bench, "next"), [2], "{limit} {case}");
+        if has_source {
+            assert_eq!(stored(&bench), [1, 2]);
+            copy(&mut bench);
+        }
+        assert_eq!(stored(&bench), [2], "{limit} {case}");
+        assert_eq!(bench.replayed().view().digest(), bench.stream.view().digest(), "{limit} {case}");
+    }
+}
+
 /// Lets something happen to a queue with a source while a subject has no worker.
 fn disturb(bench: &mut Bench, random: &mut Random, subject: &str) {
     if bench.stream.consumer("m").is_none() {
