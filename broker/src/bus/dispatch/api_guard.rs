@@ -137,16 +137,19 @@ impl Dispatch<'_> {
         }
     }
 
-    /// A user who has the whole API except for pulls must not see or cancel jobs either.
+    /// A user who may not pull jobs must not see or cancel them either. One who may not acknowledge them must not cancel them.
     fn guard_jobs(&mut self) -> Confined {
         // An import or a domain may have renamed the API.
         let sent_to = String::from_utf8_lossy(self.message.subject);
         let Some((prefix, path)) = sent_to.split_once("CONSUMER.JOBS.") else { return Confined::Unchanged };
         let names = Vec::from_iter(path.split('.').skip(1).take(2)).join(".");
         let pulls = [prefix, "$JS.API."].map(|prefix| format!("{prefix}CONSUMER.MSG.NEXT.{names}"));
+        let ack = path.starts_with("CANCEL.").then(|| format!("$JS.ACK.{names}.1.1.1.1.1"));
         let deny = self.publisher_scope(true).unwrap_or_default().deny;
         let scope = PublishScope { deny, ..PublishScope::all() };
-        let Some(denied) = pulls.iter().find(|pull| !scope.permits(pull)) else { return Confined::Unchanged };
+        let Some(denied) = pulls.iter().chain(&ack).find(|own| !scope.permits(own)) else {
+            return Confined::Unchanged;
+        };
         let problem = format_args!("is not permitted: a deny rule of the requester covers {denied}");
         self.refuse::<job_requests::Page>(ErrorCode::JOB_REQUEST_INVALID.because(problem))
     }

@@ -62,6 +62,7 @@ async fn permissions_confine_a_tenant_to_its_key_and_a_user_who_may_not_pull_to_
             {user: admin, password: p}
             {user: acme, password: p, permissions {publish: "$JS.API.CONSUMER.JOBS.*.JOBS.workers.acme"}}
             {user: viewer, password: p, permissions {publish {deny: "$JS.API.CONSUMER.MSG.NEXT.JOBS.*"}}}
+            {user: reader, password: p, permissions {publish {deny: "$JS.ACK.>"}}}
             {user: other, password: p, permissions {publish {deny: "$JS.API.CONSUMER.MSG.NEXT.OTHER.*"}}}
         ] }"#;
     let server = Server::start(&Target::myelin(), config).await;
@@ -85,6 +86,11 @@ async fn permissions_confine_a_tenant_to_its_key_and_a_user_who_may_not_pull_to_
         user("other").await.ok("CONSUMER.JOBS.LIST.JOBS.workers", Value::Null).await["jobs"][1]["seq"],
         2
     );
+
+    let mut reader = user("reader").await;
+    reader.ok("CONSUMER.JOBS.LIST.JOBS.workers", Value::Null).await;
+    let refusal = reader.request("$JS.API.CONSUMER.JOBS.CANCEL.JOBS.workers", "", r#"{"seq": 1}"#).await;
+    assert!(refusal.payload.contains("requester covers $JS.ACK.JOBS.workers"), "{}", refusal.payload);
 
     let mut acme = user("acme").await;
     let cancel = "CONSUMER.JOBS.CANCEL.JOBS.workers.acme";
