@@ -4,7 +4,7 @@
 //! update request is decoded, so permission checks and replicas see the proper key. Stored
 //! configurations, backups and imports are never renamed: there, another spelling has no effect.
 
-use super::consumer_documents::Extension;
+use super::consumer_documents::{ConsumerConfig, Extension};
 use super::health::Kind;
 use super::metadata::Metadata;
 
@@ -69,6 +69,14 @@ pub fn intended(metadata: &Metadata) -> impl Iterator<Item = Result<Kind, &str>>
     let names = metadata.get(INTENDED_PROBLEMS).into_iter().flat_map(|list| list.split([',', ' ']));
     let kind = |name| Kind::ALL.into_iter().find(|own| own.as_str().eq_ignore_ascii_case(name)).ok_or(name);
     names.filter(|name| !name.is_empty()).map(kind)
+}
+
+/// Describes the first option that a consumer has only as metadata, because a server that did not know it has stored it.
+pub fn find_unapplied(config: &ConsumerConfig) -> Option<String> {
+    let key = Extension::ALL.into_iter().find(|own| own.is_unapplied(config))?.key();
+    Some(format!(
+        "The metadata {key} has no effect, because an earlier version has stored it. Finalize the upgrade, then update the consumer with that key."
+    ))
 }
 
 /// Describes the first setting that has no effect: an option's value, a `myelin.dev/` key that is none of `options`, an
@@ -173,6 +181,21 @@ mod tests {
         let mut metadata = entries.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
         normalize(&mut metadata, &[OPTION])?;
         Ok(Vec::from_iter(metadata.iter().map(|(key, value)| format!("{key}={value}"))).join(" "))
+    }
+
+    #[test]
+    fn an_option_that_is_only_stored_as_metadata_is_reported() {
+        let mut config = ConsumerConfig::default();
+        for (key, text, is_reported) in [
+            (Extension::AckPendingPerSubject.key(), "0", false),
+            (Extension::KeyRules.key(), "", false),
+            (Extension::KeyRules.key(), "> running=1", true),
+        ] {
+            config.metadata = Metadata::from_iter([(key.to_owned(), text.to_owned())]);
+            assert_eq!(find_unapplied(&config).is_some_and(|own| own.contains(key)), is_reported, "{text}");
+        }
+        config.key_rules = "> running=1".into();
+        assert_eq!(find_unapplied(&config), None);
     }
 
     #[test]

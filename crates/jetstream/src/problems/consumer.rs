@@ -43,6 +43,9 @@ pub(crate) fn of_consumer(
     if config.durable_name.is_empty() && config.ack_policy == AckPolicy::None && config.deadline.is_zero() {
         found.problems.iter_mut().for_each(|problem| problem.severity = Info);
     }
+    if let Some(detail) = option_keys::find_unapplied(config) {
+        found.add(Warning, Kind::UnknownOption, detail);
+    }
     found.apply_metadata(&config.metadata, &option_keys::of_consumer());
     found.worst_first()
 }

@@ -132,6 +132,12 @@ impl Extension {
         matches!(self, Self::Deadline)
     }
 
+    /// Whether its key has a value that its field lacks.
+    pub(in crate::jetstream) fn is_unapplied(self, config: &ConsumerConfig) -> bool {
+        let is_on = |text: &String| !text.is_empty() && *text != self.off();
+        !self.has_lenient_key() && !self.is_set(config) && config.metadata.get(self.key()).is_some_and(is_on)
+    }
+
     /// Whether this value of its key is stored without effect.
     pub(in crate::jetstream) fn ignores(self, text: &str) -> bool {
         let mut config = ConsumerConfig::default();

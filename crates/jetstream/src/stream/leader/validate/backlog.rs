@@ -21,10 +21,14 @@ pub(super) fn check(view: &View<'_>, subject: &[u8]) -> Result<(), Rejection> {
                 .sum::<u64>();
         }
         if jobs >= backlog.limit as u64 {
+            let remedy = match jobs > backlog.jobs as u64 {
+                true => "this batch would exceed that, so send a smaller one or wait for jobs to finish",
+                false => "publish again when some have finished",
+            };
             let reason = format!(
-                "key {:?} has {jobs} unfinished jobs at consumer {:?}, and its rule {:?} allows {}; publish again when \
-                 some have finished",
+                "key {:?} has {} unfinished jobs at consumer {:?}, and its rule {:?} allows {}; {remedy}",
                 String::from_utf8_lossy(&backlog.key),
+                backlog.jobs,
                 consumer.name(),
                 backlog.rule,
                 backlog.limit
