@@ -191,6 +191,7 @@ fn priority_policy(text: &str) -> Result<PriorityPolicy, SpecProblem> {
 
 #[cfg(test)]
 mod tests {
+    use api::jetstream::stream::Retention;
     use serde_json::{Value, json};
 
     use super::*;
@@ -202,7 +203,9 @@ mod tests {
             }
         }
         let spec: ConsumerSpec = serde_json::from_value(spec).unwrap();
-        let stream = StreamConfig { name: "orders".to_owned(), num_replicas: 1, ..StreamConfig::default() };
+        let retention = if spec.key_rules.is_empty() { Retention::Limits } else { Retention::WorkQueue };
+        let stream =
+            StreamConfig { name: "orders".to_owned(), num_replicas: 1, retention, ..StreamConfig::default() };
         let desired = consumer(&spec, EffectiveConfig::default()).map_err(|problem| problem.to_string())?;
         desired.complete(&stream, &Limits::UNLIMITED).map_err(|problem| problem.to_string())
     }
