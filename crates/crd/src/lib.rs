@@ -7,6 +7,7 @@
 // The schema derive writes a hidden public struct next to each type.
 #![allow(unreachable_pub)]
 
+mod brief;
 pub mod common;
 pub mod conditions;
 mod initial_status;
@@ -68,6 +69,7 @@ pub fn definitions() -> Vec<CustomResourceDefinition> {
         NatsRestore::crd(),
     ]
     .map(initial_status::add)
+    .map(brief::shorten)
     .into()
 }
 
