@@ -21,7 +21,7 @@ pub(crate) fn cost(launcher: Launcher<'_>, settings: &Settings) -> Result<Vec<Me
     let start = |config: &str| {
         Cluster::start_with(launcher.program, Setup::JetStream, launcher.pinning, |_| config.to_owned())
     };
-    let clusters = [start("")?, start("stamp: \"bench.>\"")?];
+    let clusters = [start("")?, start("stamp: \"bench.>\"\n")?];
     let (count, mut spent) = (settings.messages.div_ceil(TURNS), [0.0; 2]);
     for turn in 0..TURNS {
         for (index, cluster) in clusters.iter().enumerate() {
