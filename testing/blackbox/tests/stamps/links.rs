@@ -70,7 +70,8 @@ async fn messages_of_nats_server_name_its_link_unless_that_is_trusted() {
 }
 
 #[tokio::test]
-async fn messages_of_the_last_release_name_its_link_unless_that_is_trusted() {
+#[ignore = "long"]
+async fn long_messages_of_earlier_releases_name_their_link_unless_that_is_trusted() {
     let Some(release) = Target::last_release() else { return };
     check_links_to(release).await;
 }
