@@ -174,7 +174,7 @@ test('a worker behind a leafnode has a running job, and no name', async (context
   });
 });
 
-scenario('dead letters count as failures, also after they are discarded', async (page) => {
+scenario('dead letters count as failures, and their warnings end when they are discarded', async (page) => {
   await failJobs(
     client,
     'TERM',
@@ -189,7 +189,9 @@ scenario('dead letters count as failures, also after they are discarded', async 
   await see(page.locator('.notices'), 'Dead letters.');
   await go(page, 'streams/TERM_DEAD/dead-letters', 'Discard all');
   await (await act(page, 'Discard all', { confirm: 'TERM_DEAD' })).waitFor({ state: 'detached' });
-  await go(page, '?problems=all', 'Discarding those does not change this count');
+  await go(page, 'streams/TERM/consumers/w', '27 of the last 30 attempts');
+  await page.locator('.notices').getByText('Dead letters.').waitFor({ state: 'detached' });
+  await go(page, '?problems=all', 'Account limits');
   await page.getByRole('link', { name: /Dead letters waiting.*TERM_DEAD/ }).waitFor({ state: 'detached' });
 });
 
