@@ -11,6 +11,7 @@ use store::stream::{Error as StoreError, Filter, Meter};
 use super::dead_letters::Removable;
 use super::removal_batch::RemovalBatch;
 use super::steps::Progress;
+use super::workers::end_elsewhere;
 use super::{Env, ReplicatedState, Unsaved};
 use crate::consumer::{Applied, RemoveReason};
 
@@ -208,7 +209,7 @@ impl ReplicatedState {
                             && state.is_finished(sequence)
                             && !state.dead_letters.is_held(sequence, Some(id))
                         {
-                            state.end_elsewhere(env, sequence, subject);
+                            end_elsewhere(state, env, sequence, subject);
                         }
                     }
                 }

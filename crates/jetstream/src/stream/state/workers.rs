@@ -5,8 +5,9 @@
 
 use api::jetstream::consumer::ConsumerConfig;
 use bytes::Bytes;
-use store::stream::{Error as StoreError, Removed};
+use store::stream::{Error as StoreError, Removed, StreamStore};
 
+use super::consumers::Consumers;
 use super::{Env, ReplicatedState};
 use crate::consumer::{Consumer, RemoveReason, Sequences, is_queue_worker};
 
@@ -21,12 +22,8 @@ impl ReplicatedState {
             return Sequences::default();
         }
         let mut jobs = self.job_record.as_ref().map(|record| record.finished().clone()).unwrap_or_default();
-        jobs.extend(self.in_flight_elsewhere(id));
+        jobs.extend(in_flight_elsewhere(&self.consumers, id));
         jobs
-    }
-
-    fn in_flight_elsewhere(&self, id: u64) -> impl Iterator<Item = u64> {
-        self.consumers.left_over(0..=u64::MAX).filter(move |own| own.1 != id).map(|own| own.0)
     }
 
     /// A worker has left out the [jobs of others](Self::jobs_of_others). If it keeps an order, it takes those in flight
@@ -34,22 +31,13 @@ impl ReplicatedState {
     pub(super) fn keep_order(&mut self, env: &mut Env<'_>, id: u64) -> Result<(), StoreError> {
         let config = self.consumers.get(id).filter(|own| self.is_worker(own)).map(Consumer::config);
         if config.is_some_and(|own| own.max_ack_pending == 1 || own.max_ack_pending_per_subject == 1) {
-            let jobs = self.with_subjects(self.in_flight_elsewhere(id))?;
+            let jobs = with_subjects(&*self.store, in_flight_elsewhere(&self.consumers, id))?;
             let (consumers, mut ctx) = self.consumers_mut(env);
             consumers.call(&mut ctx, id, |worker, _| {
                 jobs.iter().for_each(|(job, subject)| worker.reclaim(*job, subject))
             });
         }
         Ok(())
-    }
-
-    /// Ends a finished job that waits for its copy at the workers that still hold it, as its removal would.
-    pub(super) fn end_elsewhere(&mut self, env: &mut Env<'_>, job: u64, subject: Bytes) {
-        let (consumers, mut ctx) = self.consumers_mut(env);
-        let job = Removed { sequence: job, subject, bytes: 0 };
-        consumers.removed_for(&mut ctx, &job, RemoveReason::Acked, |own| {
-            !own.config().is_internal() && own.committed().state().holds(job.sequence)
-        });
     }
 
     /// A worker is about to forget its deliveries. The unfinished jobs of its earlier filters go to the others.
@@ -72,17 +60,34 @@ impl ReplicatedState {
     }
 
     fn release_jobs(&mut self, env: &mut Env<'_>, jobs: Vec<u64>) -> Result<(), StoreError> {
-        let jobs = self.with_subjects(jobs.into_iter())?;
+        let jobs = with_subjects(&*self.store, jobs.into_iter())?;
         if !jobs.is_empty() {
             let (consumers, mut ctx) = self.consumers_mut(env);
             consumers.reclaim(&mut ctx, &jobs);
         }
         Ok(())
     }
+}
 
-    /// Those of the jobs that are stored.
-    fn with_subjects(&self, jobs: impl Iterator<Item = u64>) -> Result<Vec<(u64, Bytes)>, StoreError> {
-        let jobs = jobs.map(|job| Ok(self.store.subject_of(job)?.map(|subject| (job, subject))));
-        jobs.filter_map(Result::transpose).collect()
-    }
+/// Ends a finished job that waits for its copy at the workers that still hold it, as its removal would.
+pub(super) fn end_elsewhere(state: &mut ReplicatedState, env: &mut Env<'_>, job: u64, subject: Bytes) {
+    let (consumers, mut ctx) = state.consumers_mut(env);
+    let job = Removed { sequence: job, subject, bytes: 0 };
+    consumers.removed_for(&mut ctx, &job, RemoveReason::Acked, |own| {
+        !own.config().is_internal() && own.committed().state().holds(job.sequence)
+    });
+}
+
+/// The jobs that other workers than this one have in flight from an earlier filter.
+fn in_flight_elsewhere(consumers: &Consumers, id: u64) -> impl Iterator<Item = u64> {
+    consumers.left_over(0..=u64::MAX).filter(move |own| own.1 != id).map(|own| own.0)
+}
+
+/// Those of the jobs that are stored.
+fn with_subjects(
+    store: &dyn StreamStore,
+    jobs: impl Iterator<Item = u64>,
+) -> Result<Vec<(u64, Bytes)>, StoreError> {
+    let jobs = jobs.map(|job| Ok(store.subject_of(job)?.map(|subject| (job, subject))));
+    jobs.filter_map(Result::transpose).collect()
 }
