@@ -305,6 +305,8 @@ spec:
                       type: integer
                     rate:
                       description: Maximum rate of attempts, such as `10/s`, `0.5/s` or `30/m`. A number is per second.
+                      maximum: 1000000.0
+                      minimum: 1.0
                       nullable: true
                       x-kubernetes-int-or-string: true
                     running:

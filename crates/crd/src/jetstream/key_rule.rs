@@ -24,6 +24,7 @@ pub struct KeyRule {
     pub running: Option<i64>,
     /// Maximum rate of attempts, such as `10/s`, `0.5/s` or `30/m`. A number is per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("minimum" = 1, "maximum" = 1_000_000))]
     pub rate: Option<IntOrString>,
     /// Number of attempts that may start at once after a pause. Defaults to one second of the rate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
