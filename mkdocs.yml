@@ -16,7 +16,7 @@ validation:
 theme:
   name: material
   font: false
-  features: [navigation.tabs, navigation.sections, navigation.footer, content.code.copy, search.highlight]
+  features: [navigation.tabs, navigation.footer, content.code.copy, search.highlight]
   palette:
     - { media: "(prefers-color-scheme: light)", scheme: default }
     - { media: "(prefers-color-scheme: dark)", scheme: slate }
@@ -41,87 +41,86 @@ markdown_extensions:
         - { name: mermaid, class: mermaid, format: !!python/name:pymdownx.superfences.fence_code_format "" }
 
 nav:
-  - Get started:
+  - For users:
       - Contents: README.md
-      - Why Myelin: repository/about.md
-      - Concepts: concepts.md
-      - Quick start: guides/quick-start.md
-      - guides/install.md
-      - walkthrough.md
-      - Come from nats-server:
-          - differences.md
-          - guides/migrate.md
-  - Build applications:
-      - guides/applications.md
-      - guides/recipes.md
-      - guides/connect.md
-      - Process work:
+      - Get started:
+          - Why Myelin: repository/about.md
+          - concepts.md
+          - Quick start: guides/quick-start.md
+          - guides/install.md
+          - guides/connect.md
+          - walkthrough.md
+      - Write applications:
+          - guides/applications.md
+          - guides/recipes.md
+          - guides/websocket.md
+          - guides/mqtt.md
+          - guides/autoscaling-mqtt.md
+          - guides/tracing.md
+      - Build a job system:
           - guides/work-queue.md
           - guides/jobs.md
           - guides/tenants.md
           - guides/ordered-work.md
-          - Dead letters and ordering keys: reference/consumers.md
           - reference/key-rules.md
           - reference/job-requests.md
-          - Replay and discard dead letters: reference/replay.md
+          - reference/replay.md
           - reference/autoscaler.md
-          - guides/autoscaling-mqtt.md
-      - Protocols:
-          - guides/websocket.md
-          - guides/mqtt.md
-          - guides/tracing.md
-      - Authenticate:
+      - Control access:
+          - security.md
           - guides/accounts.md
           - guides/authentication.md
           - guides/jwt.md
           - guides/auth-callout.md
           - guides/oidc.md
-  - Operate:
-      - guides/production.md
-      - Fix a problem:
-          - guides/troubleshooting.md
-          - guides/runbooks.md
-          - reference/errors.md
-          - guides/set-aside.md
-      - Run:
-          - guides/jetstream-cluster.md
-          - guides/upgrade.md
-          - guides/backup.md
-          - guides/monitoring.md
-          - guides/console.md
-      - Set up:
-          - guides/sizing.md
-          - security.md
           - guides/tls.md
+      - Go to production:
+          - guides/production.md
+          - guides/sizing.md
           - guides/external-access.md
           - guides/network.md
           - guides/pods.md
           - guides/platforms.md
           - guides/gitops.md
+      - Run a cluster:
+          - guides/monitoring.md
+          - guides/console.md
+          - guides/jetstream-cluster.md
+          - guides/backup.md
+          - guides/upgrade.md
+          - Changelog: repository/changelog.md
+      - Fix a problem:
+          - guides/symptoms.md
+          - guides/runbooks.md
+          - guides/troubleshooting.md
+          - reference/errors.md
+          - guides/set-aside.md
       - Connect sites:
           - guides/leafnodes.md
           - guides/gateways.md
           - guides/super-cluster.md
           - guides/multi-cluster.md
-  - Reference:
-      - Server:
+      - Come from nats-server:
+          - differences.md
+          - guides/migrate.md
+      - Server reference:
           - reference/options.md
           - Example files: repository/docs/examples/config.md
           - reference/limits.md
           - reference/metrics.md
-          - reference/health.md
-          - durability.md
-          - benchmarks.md
           - Permissions by path: reference/permissions.md
           - Verified publisher: reference/verified-publisher.md
-          - reference/direct-gets.md
-          - reference/backup.md
           - reference/commands.md
           - myelin backup: reference/backup-cli.md
           - myelin migrate: reference/migrate.md
-      - Releases:
-          - Changelog: repository/changelog.md
-      - Kubernetes:
+      - JetStream reference:
+          - durability.md
+          - Consumer options: reference/consumers.md
+          - reference/health.md
+          - reference/direct-gets.md
+          - reference/histories.md
+          - reference/backup.md
+      - Kubernetes reference:
           - reference/streams.md
           - reference/annotations.md
           - Chart values: repository/charts/operator/about.md
@@ -137,11 +136,11 @@ nav:
               - KeyValue: reference/crds/keyvalue.md
               - ObjectStore: reference/crds/objectstore.md
               - Account: reference/crds/account.md
-  - Internals:
+  - For contributors:
+      - Contributing: repository/contributing.md
       - architecture.md
       - replication.md
       - reference/storage.md
-      - reference/histories.md
-      - decisions/README.md
       - testing.md
-      - Contributing: repository/contributing.md
+      - benchmarks.md
+      - decisions/README.md

@@ -26,6 +26,7 @@ BOOSTS = {
     "reference/errors.md": 4.0,
     "reference/options.md": 2.0,
     "guides/runbooks.md": 2.0,
+    "guides/symptoms.md": 2.0,
     "guides/troubleshooting.md": 2.0,
     "decisions/": 0.3,
     "testing.md": 0.3,
