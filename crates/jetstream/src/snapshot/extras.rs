@@ -33,7 +33,7 @@ pub struct Extras {
     /// When each active schedule is due, by sequence. If this is absent, a restore goes by the messages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedules: Option<BTreeMap<u64, i64>>,
-    /// The finished jobs and abandoned filters of a work queue, encoded as in a checkpoint.
+    /// The finished jobs and former filters of a work queue, encoded as in a checkpoint.
     #[serde(with = "api::binary", skip_serializing_if = "Vec::is_empty")]
     pub jobs: Vec<u8>,
 }

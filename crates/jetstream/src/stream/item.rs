@@ -27,7 +27,7 @@ pub(crate) enum Item {
     Ids(u64),
     /// Marks a checkpoint of the first release, which reads message ids from the messages.
     IdsInMessages,
-    /// The finished jobs and abandoned filters of a work queue, from `Feature::JobRecords` on.
+    /// The finished jobs and former filters of a work queue, from `Feature::JobRecords` on.
     Jobs,
     Latest,
     /// JSON: the histories of the stream and its origins.

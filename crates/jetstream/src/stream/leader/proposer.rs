@@ -133,7 +133,8 @@ impl Proposer {
         }
     }
 
-    /// Makes a work queue record its jobs, before the consumer of a mirror or source can keep or remove any.
+    /// Makes a work queue record its jobs, before the consumer of a mirror or source can keep or remove any, and before a
+    /// worker gives up a filter.
     pub(super) fn propose_job_record(&mut self, ctx: &mut Context<'_>) {
         if ctx.state.lacks_job_record()
             && ctx.env.outside.cluster_version().allows(Feature::JobRecords)
@@ -204,6 +205,9 @@ impl Proposer {
         token: Option<Token>,
     ) {
         self.propose_consumer_states(ctx);
+        if !matches!(command, Command::CreateConsumer { .. }) {
+            self.propose_job_record(ctx);
+        }
         self.propose(ctx, command, PendingCommand::ConsumerChange(token));
         // These commands remove only messages that match the current filter, which those of dead letters may not.
         if let Command::DeleteConsumer { id }

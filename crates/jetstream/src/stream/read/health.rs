@@ -98,7 +98,7 @@ fn find_unmatched_jobs(ctx: &Context<'_>) -> Option<(String, u64)> {
     }
     ctx.state.store.for_each_count(b"", &mut |subject, count| {
         let is_unread = !consumers.is_interested(subject)
-            || ctx.state.is_abandoned(u64::MAX, subject) && !consumers.has_worker(subject);
+            || ctx.state.has_had_worker(subject) && !consumers.has_worker(subject);
         // A schedule stays on a subject of its own.
         if is_unread && ctx.state.schedules.get(subject).is_none() {
             found = Some((String::from_utf8_lossy(subject).into_owned(), count));

@@ -10,7 +10,7 @@ use store::stream::Error as StoreError;
 use super::retention::QueueRemoval;
 use super::steps::Progress;
 use super::{ApplyError, Env, Outcome, ReplicatedState, Unsaved};
-use crate::consumer::{Consumer, ReplayChange, Start, Update, filter_of, is_queue_worker};
+use crate::consumer::{Consumer, ReplayChange, Start, Update, filter_of};
 
 /// What a command does with the messages of an interest stream that no consumer needs afterwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,9 +37,6 @@ impl ReplicatedState {
         };
         let (name, config) = (name.into(), Arc::new(config));
         start.leave(&config, self.jobs_of_others(id, &config));
-        if is_queue_worker(&config, self.config().retention) {
-            self.note_filters(None, Some(&config));
-        }
         self.after_search(env, start, Start::step, move |state, env, start| {
             let consumer = Consumer::started(name, config, created, &start);
             if let Some(listing) = start.into_listing() {
@@ -70,7 +67,7 @@ impl ReplicatedState {
             (consumer.begin_update(Arc::clone(&new)), old.filters() != new.filters());
         if has_new_filter && is_worker {
             update.leave(self.jobs_of_others(id, &new));
-            self.note_filters(Some(&old), Some(&new));
+            self.note_filters(&old);
         }
         self.after_search(env, update, Update::step, move |state, env, update| {
             let (consumers, mut ctx) = state.consumers_mut(env);
@@ -134,7 +131,7 @@ impl ReplicatedState {
         self.bequeath(env, id)?;
         let (consumers, mut ctx) = self.consumers_mut(env);
         if let Some(worker) = consumers.forget(&mut ctx, id).filter(|own| self.is_worker(own)) {
-            self.note_filters(Some(worker.config()), None);
+            self.note_filters(worker.config());
         }
         self.release_consumer(env, id)?;
         Ok(Outcome::ConsumerDeleted)
@@ -152,7 +149,7 @@ impl ReplicatedState {
         if let Some(consumer) = consumers.delete(&mut ctx, id) {
             self.remove_unneeded(env, consumer.filter().clone(), from, Some(id))?;
             if self.is_worker(&consumer) {
-                self.note_filters(Some(consumer.config()), None);
+                self.note_filters(consumer.config());
             } else {
                 self.remove_copied(env)?;
             }

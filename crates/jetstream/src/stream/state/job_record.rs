@@ -1,7 +1,8 @@
 //! Tells the finished jobs of a work queue from the others while a mirror or source, a *copier*, reads it too.
 //!
 //! A job leaves the queue once a worker has finished it and every copier has it. A copier's ack finishes only the messages
-//! that are no jobs: those of a subject that no worker has read, and those that arrive while the queue has no worker.
+//! that are no jobs: those of a subject that has never had a worker. A worker for other subjects makes no difference, since
+//! a queue that only a source drains may need one that matches nothing.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +15,10 @@ use super::steps::Progress;
 use super::{Env, Outcome, ReplicatedState};
 use crate::consumer::{Consumer, RemoveReason, Sequences};
 
-/// With more abandoned filters, every subject counts as abandoned.
-const ABANDONED_MAX: usize = 1024;
+/// If the former filters need more memory, every subject counts as one of theirs.
+const FILTERS_BYTES_MAX: usize = 64 << 10;
+/// The memory of a filter besides its text.
+const FILTER_BYTES: usize = 48;
 const ALL_SUBJECTS: &str = ">";
 
 /// It begins with [`Command::RecordJobs`](crate::command::Command::RecordJobs), or with a restore.
@@ -23,10 +26,9 @@ const ALL_SUBJECTS: &str = ">";
 pub(crate) struct JobRecord {
     /// The finished jobs that are kept for a copier.
     finished: Sequences,
-    /// The filters that workers have given up since the queue last had no copier.
-    abandoned: BTreeSet<String>,
-    /// The stream's last sequence when a worker last gave up its filters.
-    abandoned_at: u64,
+    /// The former filters of workers.
+    filters: BTreeSet<Box<str>>,
+    filters_bytes: usize,
     is_saved: bool,
 }
 
@@ -36,7 +38,17 @@ impl JobRecord {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.finished.bytes() + self.abandoned.len() * 2 * size_of::<String>()
+        self.finished.bytes() + self.filters_bytes
+    }
+
+    fn remember(&mut self, filter: &str) {
+        if self.filters.insert(filter.into()) {
+            (self.filters_bytes, self.is_saved) = (self.filters_bytes + FILTER_BYTES + filter.len(), false);
+        }
+        if self.filters_bytes > FILTERS_BYTES_MAX {
+            (self.filters, self.filters_bytes) = Default::default();
+            self.remember(ALL_SUBJECTS);
+        }
     }
 
     /// Follows the removal of a message.
@@ -58,25 +70,23 @@ impl JobRecord {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         self.finished.encode(&mut out);
-        out.put_varint(self.abandoned_at);
-        self.abandoned.iter().for_each(|filter| out.put_string(filter.as_bytes()));
+        self.filters.iter().for_each(|filter| out.put_string(filter.as_bytes()));
         out
     }
 
     /// Leaves out the sequences after `last`, which the stream will use again.
     pub(crate) fn decode(bytes: &[u8], last: u64) -> Option<Box<Self>> {
         let reader = &mut Reader::new(bytes);
-        let (mut finished, abandoned_at) = (Sequences::decode(reader)?, reader.varint().ok()?.min(last));
+        let mut finished = Sequences::decode(reader)?;
         if finished.range(last + 1..=u64::MAX).next().is_some() {
             finished = finished.range(0..=last).collect();
         }
-        let mut abandoned = BTreeSet::new();
+        let mut record = Box::new(Self { finished, ..Self::default() });
         while !reader.is_empty() {
             let filter = reader.string().ok().filter(|own| subject::is_valid(own))?;
-            abandoned.insert(str::from_utf8(filter).ok()?.to_owned());
+            record.remember(str::from_utf8(filter).ok()?);
         }
-        (abandoned.len() <= ABANDONED_MAX)
-            .then(|| Box::new(Self { finished, abandoned, abandoned_at, is_saved: false }))
+        Some(record)
     }
 }
 
@@ -120,33 +130,23 @@ impl ReplicatedState {
         self.job_record.as_ref().is_some_and(|record| record.finished.contains(job))
     }
 
-    /// Whether an unfinished message is a job, even if no worker's filter matches it now.
-    pub(crate) fn is_abandoned(&self, sequence: u64, subject: &[u8]) -> bool {
-        self.job_record.as_ref().is_some_and(|record| {
-            (self.consumers.counted() > 0 || sequence <= record.abandoned_at)
-                && record.abandoned.iter().any(|filter| subject::matches(subject, filter.as_bytes()))
-        })
+    /// Whether the unfinished messages of a subject are jobs, even if no worker's filter matches them now.
+    pub(crate) fn has_had_worker(&self, subject: &[u8]) -> bool {
+        let mut filters = self.job_record.iter().flat_map(|record| &record.filters);
+        filters.any(|filter| subject::matches(subject, filter.as_bytes()))
     }
 
-    /// Follows a worker's change of filters. It has no `old` ones if it is new, and no `new` ones if it is deleted.
-    pub(super) fn note_filters(&mut self, old: Option<&ConsumerConfig>, new: Option<&ConsumerConfig>) {
-        let Some(record) = self.job_record.as_mut().filter(|_| self.consumers.has_copiers()) else { return };
-        if let Some(old) = old {
-            record.abandoned.extend(filters(old).map(str::to_owned));
-            record.abandoned_at = self.store.state().last_sequence;
-        }
-        new.into_iter().flat_map(filters).for_each(|filter| _ = record.abandoned.remove(filter));
-        if record.abandoned.len() > ABANDONED_MAX {
-            record.abandoned = [ALL_SUBJECTS.to_owned()].into();
-        }
-        record.is_saved = false;
+    /// Remembers the filters of a worker that is deleted or gets others.
+    pub(super) fn note_filters(&mut self, old: &ConsumerConfig) {
+        let Some(record) = &mut self.job_record else { return };
+        let all = old.filters().is_empty().then_some(ALL_SUBJECTS);
+        old.filters().iter().map(String::as_str).chain(all).for_each(|filter| record.remember(filter));
     }
 
     /// Removes the finished jobs that were kept only for a copier that is deleted or has a narrower filter.
     pub(super) fn remove_copied(&mut self, env: &mut Env<'_>) -> Result<(), StoreError> {
-        let Some(record) = &mut self.job_record else { return Ok(()) };
-        if !self.consumers.has_copiers() {
-            (record.abandoned, record.is_saved) = (BTreeSet::new(), false);
+        if self.job_record.is_none() {
+            return Ok(());
         }
         let mut from = 0;
         self.in_steps(env, move |state, env| {
@@ -170,8 +170,4 @@ impl ReplicatedState {
     pub(super) fn keeps_finished(&self, job: u64, subject: &[u8], except: Option<u64>) -> bool {
         self.dead_letters.is_held(job, except) || self.consumers.needs_copy(job, subject)
     }
-}
-
-fn filters(config: &ConsumerConfig) -> impl Iterator<Item = &str> {
-    config.filters().iter().map(String::as_str).chain(config.filters().is_empty().then_some(ALL_SUBJECTS))
 }

@@ -197,7 +197,7 @@ impl ReplicatedState {
                         true => state.keeps_finished(sequence, &subject, Some(id)),
                         false => {
                             !ignores_others && state.is_needed(sequence, &subject, Some(id))
-                                || !is_worker && state.is_abandoned(sequence, &subject)
+                                || !is_worker && state.has_had_worker(&subject)
                         }
                     };
                     if !is_needed {

@@ -205,42 +205,58 @@ fn a_copy_removes_no_waiting_job_between_the_steps_of_a_move() {
 }
 
 #[test]
-fn a_queue_without_workers_drains_into_its_source_but_keeps_the_jobs_that_the_last_one_left() {
-    let mut bench = queue(true);
-    publish(&mut bench, &["x"; 2]);
-    assert!(!reports_no_readers(&mut bench));
-    copy(&mut bench);
-    assert_eq!(bench.stream.state().messages, 0);
-
-    let mut bench = with_a_finished_job();
-    delete(&mut bench, "first");
-    publish(&mut bench, &["x"; 2]);
-    copy(&mut bench);
-    assert_eq!(stored(&bench), [1, 3]);
+fn a_queue_drains_into_its_source_the_subjects_that_have_never_had_a_worker() {
+    // There is no worker, one whose filter matches nothing, or one that has been deleted.
+    for case in 0..3 {
+        let mut bench = queue(true);
+        if case > 0 {
+            assign(&mut bench, "idle", &[]);
+        }
+        if case > 1 {
+            delete(&mut bench, "idle");
+        }
+        publish(&mut bench, &["x"; 2]);
+        assert!(!reports_no_readers(&mut bench));
+        copy(&mut bench);
+        assert_eq!(bench.stream.state().messages, 0);
+    }
 }
 
 #[test]
-fn a_source_takes_over_a_workers_subject_once_its_consumer_has_been_deleted() {
-    let mut bench = queue(true);
-    assign(&mut bench, "first", &["x"]);
-    assign(&mut bench, "first", &[]);
-    publish(&mut bench, &["x"]);
-    copy(&mut bench);
-    assert_eq!(stored(&bench), [1]);
-    delete(&mut bench, "m");
-    publish(&mut bench, &["x"]);
-    copy(&mut bench);
-    assert_eq!(bench.stream.state().messages, 0);
+fn the_jobs_that_arrive_while_the_only_worker_is_deleted_wait_for_the_next() {
+    let events: [fn(&mut Bench); 4] = [
+        |_| {},
+        |bench| begin_term(bench, true),
+        |bench| *bench = restored(bench),
+        |bench| delete(bench, "m"),
+    ];
+    for (case, event) in events.into_iter().enumerate() {
+        // In the first case, the source may also come after the worker has gone.
+        for has_source in [true, case > 0] {
+            let mut bench = queue(has_source);
+            assign(&mut bench, "first", &["x"]);
+            publish(&mut bench, &["x"]);
+            delete(&mut bench, "first");
+            event(&mut bench);
+            publish(&mut bench, &["x"; 2]);
+            copy(&mut bench);
+            assert_eq!((stored(&bench), reports_no_readers(&mut bench)), (vec![1, 2, 3], true), "{case}");
+
+            assign(&mut bench, "next", &["x"]);
+            fetch(&mut bench, "next", 3).values().for_each(|job| answer(&mut bench, job, "+ACK"));
+            assert_eq!(stored(&bench), [0; 0], "{case}");
+        }
+    }
 }
 
 #[test]
 fn a_queue_that_remembers_too_many_subjects_keeps_the_jobs_of_all() {
-    for (count, kept) in [(1023, vec![1]), (1024, vec![1, 2])] {
-        let (mut bench, subjects) = (queue(true), Vec::from_iter((0..count).map(|own| own.to_string())));
-        assign(&mut bench, "next", &[]);
+    for (count, width, kept) in [(1000, 4, vec![1]), (1300, 4, vec![1, 2]), (100, 700, vec![1, 2])] {
+        let subjects = Vec::from_iter((0..count).map(|own| format!("{own:0width$}")));
+        let mut bench = queue(true);
         assign(&mut bench, "first", &Vec::from_iter(subjects.iter().map(String::as_str)));
         delete(&mut bench, "first");
-        publish(&mut bench, &["0", "y"]);
+        publish(&mut bench, &[&subjects[0], "y"]);
         copy(&mut bench);
         assert_eq!(stored(&bench), kept);
     }
