@@ -41,6 +41,8 @@ pub enum Feature {
     KeyRules,
     /// Requests that select or count dead letters by fairness key.
     LetterKeys,
+    /// MQTT connections that take a session over without writing its record.
+    SessionProbes,
 }
 
 impl Feature {
@@ -57,6 +59,7 @@ impl Feature {
             | Self::OfflineRemovals
             | Self::PassedJobs
             | Self::LetterKeys
+            | Self::SessionProbes
             | Self::KeyRules => ClusterVersion(7),
         }
     }

@@ -118,7 +118,7 @@ impl Session {
         if self.cx.connect_options.clean_start {
             self.cx.account.registry.end_will_delay(&self.stored.seat.hash).await;
         }
-        let resumed = self.stored.claim(&mut self.cx).await?;
+        let resumed = self.stored.claim(&mut self.cx, self.will.is_some()).await?;
         let is_present = resumed.is_some();
         // The inspection covers a stream that was created until now.
         shared(&self.cx.client).take_event(MqttEvent::StreamCreated);
@@ -405,6 +405,9 @@ impl Session {
             self.log_failure("Cannot update the session", outcome);
         } else if self.is_accepted && !self.cx.record.clean {
             let outcome = self.stored.hand_over(&mut self.cx, &self.deliveries.outbox).await;
+            self.log_failure("Cannot update the session", outcome);
+        } else if self.stored.is_claimed() && self.cx.record.clean && self.stored.seat.is_outdated() {
+            let outcome = self.stored.delete_if_left(&self.cx).await;
             self.log_failure("Cannot update the session", outcome);
         }
         self.cx.flush();

@@ -3,6 +3,9 @@
 //! Every write of the record names the sequence that it replaces. A connection that has lost its session to
 //! another server therefore cannot change it, even if it missed the announcement of the takeover.
 //!
+//! A clean session has a record only for its will, for its consumers, or to replace an earlier record. One that gets its
+//! first consumer writes the record without announcing it, so that it cannot close a newer connection.
+//!
 //! A clean session replaces an invalid record, and a persistent one gets return code 3. On a full store,
 //! UNSUBSCRIBE works if it frees enough room, and a session of version 5 keeps its earlier expiry time until
 //! its record can be written.
@@ -32,7 +35,7 @@ use crate::mqtt::settings;
 use crate::mqtt::store::{self, Query, Save};
 
 /// Attempts to write a record that other connections keep changing.
-const ATTEMPTS_MAX: usize = 16;
+const ATTEMPTS_MAX: u32 = 16;
 
 /// A connection's claim on its stored session.
 #[derive(Debug)]
@@ -57,9 +60,28 @@ impl StoredSession {
         self.sequence > 0
     }
 
-    /// Writes the record as this connection's. If an earlier session continues, returns its QoS 1 identifiers.
-    pub(super) async fn claim(&mut self, cx: &mut Context) -> Result<Option<Unacknowledged>, Close> {
-        cx.account.store.move_session(&self.seat.hash).await?;
+    /// Makes the session this connection's. If an earlier session continues, returns its QoS 1 identifiers.
+    pub(super) async fn claim(
+        &mut self,
+        cx: &mut Context,
+        has_will: bool,
+    ) -> Result<Option<Unacknowledged>, Close> {
+        let store = &cx.account.store;
+        // A will needs the record, which tells a server that has missed a takeover to drop it.
+        let stores_nothing = cx.record.expiry == Some(0) && !has_will;
+        if stores_nothing && !cx.connect_options.clean_start {
+            store.refresh_domains().await?;
+        }
+        store.move_session(&self.seat.hash).await?;
+        if stores_nothing && self.seat.claim_by_probe(store).await {
+            cx.record.clean = true;
+            return Ok(None);
+        }
+        Box::pin(self.claim_by_write(cx)).await
+    }
+
+    /// Writes the record as this connection's.
+    async fn claim_by_write(&mut self, cx: &mut Context) -> Result<Option<Unacknowledged>, Close> {
         let mut unacknowledged = None;
         for _ in 0..ATTEMPTS_MAX {
             let (previous, mut stored) = self.load(cx).await?;
@@ -260,9 +282,15 @@ impl StoredSession {
                 cx.record.exchanges = Vec::new();
                 return Ok(Ok(()));
             }
-            // The conflict may be with an attempt whose reply was lost.
+            let may_be_newer = !self.is_claimed() && !self.seat.is_outdated();
             match self.load(cx).await? {
+                // The conflict was with an attempt whose reply was lost.
                 (sequence, Some(stored)) if stored.owner == cx.record.owner => previous = sequence,
+                // The connection that this one has replaced may have written its first record too late. It deletes that.
+                (0, None) if may_be_newer => {}
+                (_, Some(stored)) if may_be_newer && stored.clean => {
+                    tokio::time::sleep(cx.settings.timeout / ATTEMPTS_MAX).await
+                }
                 _ => break,
             }
         }
@@ -282,6 +310,17 @@ impl StoredSession {
     pub(super) async fn delete(&self, cx: &Context) -> Result<(), Close> {
         discard(cx, &cx.record).await?;
         Ok(cx.account.store.delete(store::SESSIONS, self.sequence).await?)
+    }
+
+    /// Deletes a clean session that another server has taken over without finding its record.
+    pub(super) async fn delete_if_left(&mut self, cx: &Context) -> Result<(), Close> {
+        match self.load(cx).await? {
+            (sequence, Some(stored)) if stored.owner == cx.record.owner => {
+                self.sequence = sequence;
+                self.delete(cx).await
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Stores the deadline and the open exchanges of a session that outlives its connection. Returns whether DISCONNECT

@@ -9,6 +9,7 @@ mod domains;
 mod imports;
 mod links;
 mod messages;
+mod probes;
 mod programs;
 mod qos;
 mod releases;

@@ -54,7 +54,7 @@ async fn relay(mut near: TcpStream, upstream: SocketAddr) -> std::io::Result<()>
 }
 
 /// A hub with JetStream, and a distant leafnode that uses it.
-async fn hub_and_edge() -> (Server, Server) {
+pub(super) async fn hub_and_edge() -> (Server, Server) {
     let target = Target::myelin();
     let hub = format!(
         "server_name: hub\njetstream {{ store_dir: \"%DIR%/js\", domain: hub }}\n{}\

@@ -171,3 +171,16 @@ async fn a_session_that_disconnect_ends_cannot_be_resumed_on_another_server() {
         assert!(!connect.to(&cluster[(number + 1) % 3]).await.session_present);
     }
 }
+
+#[tokio::test]
+async fn only_a_session_that_outlives_its_connection_is_written() {
+    let server = myelin("", "").await;
+    let cases = [(Connect::new("a"), 0), (Connect::lasting("b", 0), 0), (Connect::lasting("c", 3600), 1)];
+    let mut open = Vec::new();
+    for (connect, writes) in cases {
+        open.push(connect.to(&server).await);
+        assert_eq!(crate::mqtt::probes::session_writes(&server).await, writes);
+    }
+    // Without a clean start, even a connection without an expiry interval continues a stored session.
+    assert!(Connect::lasting("c", 0).to(&server).await.session_present);
+}
