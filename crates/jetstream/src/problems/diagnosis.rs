@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use api::Time;
 use api::duration::{Nanos, uptime_text};
-use api::jetstream::consumer::{ConsumerConfig, ConsumerInfo};
+use api::jetstream::consumer::{ConsumerConfig, ConsumerInfo, KeyRule};
 use api::jetstream::health::Severity::{Critical, Info, Warning};
 use api::jetstream::health::{ConsumerHealth, Kind, Severity};
 use api::jetstream::jobs::Jobs;
@@ -292,7 +292,8 @@ impl Situation<'_> {
             && retrying.count + self.health.retrying > 0;
         let key = self.facts.keys.failing.as_ref().filter(|key| key.count >= FAILURES_MIN);
         let key = key.filter(|key| !are_most || 2 * key.count > key.total);
-        let relief = key.filter(|key| !key.rule.contains(" rate=")).map_or_else(String::new, |key| {
+        let has_rate = |key: &KeyCount| key.rule.parse().is_ok_and(|rule: KeyRule| rule.rate.is_some());
+        let relief = key.filter(|key| !has_rate(key)).map_or_else(String::new, |key| {
             format!(
                 " Until the cause is repaired, {} saves its attempts and the workers' time.",
                 suggest(&key.name, "rate=1/m")
