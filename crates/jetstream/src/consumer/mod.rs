@@ -17,7 +17,7 @@ use std::sync::Arc;
 use api::ApiError;
 use api::jetstream::advisory::Action;
 use api::jetstream::consumer::{ConsumerConfig, ConsumerInfo};
-
+use bytes::Bytes;
 use store::Timestamp;
 use store::stream::{Error as StoreError, Filter, Removed, StreamStore};
 
@@ -35,7 +35,7 @@ pub use state::apply::Applied;
 pub use state::backup::DocumentError;
 pub use state::checkpoint::StateError;
 pub use state::format::FormatError;
-pub(crate) use state::initial_list::{InitialList, Size};
+pub(crate) use state::initial_list::Size;
 pub(crate) use state::listing::Listing;
 pub use state::progress::Position;
 pub(crate) use state::replays::{ReplayChange, receipt};
@@ -98,7 +98,7 @@ impl Consumer {
 
     /// Whether a key rule limits the unfinished jobs of its keys.
     pub(crate) fn limits_backlogs(&self) -> bool {
-        self.committed.definition().settings.limits_backlogs()
+        self.committed.definition().settings.rules.as_ref().is_some_and(|rules| rules.limits_backlogs)
     }
 
     /// The state that the applied commands produce.
@@ -222,8 +222,8 @@ impl Consumer {
     #[inline]
     pub(crate) fn initial_bytes(&self, limits: &Limits) -> u64 {
         match (&self.committed.state().initial, &self.view().0.initial) {
-            (Some(initial), _) => InitialList::Committed.bytes(Size::of(limits, &initial.sequences)),
-            (None, Some(initial)) => InitialList::Leader.bytes(Size::of(limits, &initial.sequences)),
+            (Some(initial), _) => Size::of(limits, &initial.sequences).committed(),
+            (None, Some(initial)) => Size::of(limits, &initial.sequences).memory,
             (None, None) => 0,
         }
     }
@@ -391,12 +391,11 @@ impl Consumer {
         self.charge_standby(ctx.outside.limits());
     }
 
-    /// Takes over a job of a work queue that another consumer has left unfinished.
-    pub(crate) fn reclaim(&mut self, job: u64, subject: &[u8]) {
-        let is_wanted = self.filter().matches(subject);
-        if self.committed.reclaim(job, is_wanted) {
-            self.on_leader(|leader| leader.working.reclaim(job, is_wanted));
-        }
+    /// Takes over the jobs of a work queue that another consumer has left unfinished, each with its subject.
+    pub(crate) fn reclaim(&mut self, jobs: &[(u64, Bytes)]) {
+        let mut jobs = Vec::from_iter(jobs.iter().map(|(job, own)| (*job, self.filter().matches(own))));
+        jobs.retain(|(job, is_wanted)| self.committed.reclaim(*job, *is_wanted));
+        self.on_leader(|leader| leader.working.reclaim(&jobs));
     }
 
     /// Validates a reset to `sequence`, and returns the start. Zero stands for the message after the ack floor.

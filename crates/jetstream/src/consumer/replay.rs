@@ -61,14 +61,6 @@ impl Author {
     }
 }
 
-/// Refuses a job that the consumer would not deliver.
-fn check_filter(consumer: &Committed, job: &Message) -> Result<(), Refusal> {
-    if consumer.definition().settings.filter.matches(&job.subject) {
-        return Ok(());
-    }
-    Err(Refusal::Keep("the consumer's filter no longer matches; change the filter, or republish it".into()))
-}
-
 /// Collects the jobs of one request.
 #[derive(Default)]
 pub(crate) struct Admission {
@@ -106,9 +98,9 @@ impl Admission {
             return wait("another replay to this consumer is running");
         } else if !definition.settings.dead_letters {
             return keep("the consumer has no dead-letter subject any more; set one, or republish it");
-        }
-        check_filter(consumer, &job.message)?;
-        if job.size() > JOB_BYTES_MAX {
+        } else if !definition.settings.filter.matches(&job.message.subject) {
+            return keep("the consumer's filter no longer matches; change the filter, or republish it");
+        } else if job.size() > JOB_BYTES_MAX {
             return keep("it is larger than 32 MiB; republish it");
         } else if state.is_given_up(alias) {
             return wait("the consumer has not yet recorded that this dead letter is stored");

@@ -5,7 +5,7 @@ use api::jetstream::decode::{Mode, decode};
 use bytes::Bytes;
 use store::Timestamp;
 
-use super::advisory::{self, Delivery};
+use super::advisory;
 use super::working::WorkingCopy;
 use crate::consumer::context::Context;
 use crate::consumer::state::progress::{Cause, State, clean};
@@ -67,38 +67,27 @@ fn delay(text: &[u8]) -> Option<i64> {
 }
 
 /// Handles `+ACK`, and samples it for the ack metric.
-pub(super) fn acknowledge(
-    working: &mut WorkingCopy,
-    ctx: &mut Context<'_>,
-    delivery: Delivery,
-    now: Timestamp,
-) {
-    if let Some(pending) = working.state().pending.get(&delivery.stream)
+pub(super) fn acknowledge(working: &mut WorkingCopy, ctx: &mut Context<'_>, ack: AckTokens, now: Timestamp) {
+    if let Some(pending) = working.state().pending.get(&ack.stream_sequence)
         && working.definition().settings.ack == AckPolicy::Explicit
         && is_sampled(ctx, working.definition().settings.sample)
     {
         let waited = now.0.saturating_sub(pending.at.0).max(0);
-        advisory::acked(ctx, working.definition(), delivery, waited);
+        advisory::acked(ctx, working.definition(), ack, waited);
     }
-    finish_acked(working, ctx, delivery.stream, now);
+    finish_acked(working, ctx, ack.stream_sequence, now);
 }
 
 /// Handles `+TERM`.
-pub(super) fn terminate(
-    working: &mut WorkingCopy,
-    ctx: &mut Context<'_>,
-    delivery: Delivery,
-    reason: &str,
-    now: Timestamp,
-) {
-    let sequence = delivery.stream;
+pub(super) fn terminate(working: &mut WorkingCopy, ctx: &mut Context<'_>, ack: AckTokens, reason: &str) {
+    let (sequence, now) = (ack.stream_sequence, ctx.now());
     if working.state().pending.contains_key(&sequence) && working.needs_dead_letter(ctx, sequence) {
-        working.begin_dead_letter(ctx, sequence, &Cause::Terminated(clean(reason)), now);
+        working.begin_dead_letter(ctx, sequence, &Cause::Terminated(clean(reason)));
         working.report.acked_at = Some(now);
     } else {
         finish_acked(working, ctx, sequence, now);
     }
-    advisory::terminated(ctx, working.definition(), delivery, reason);
+    advisory::terminated(ctx, working.definition(), ack, reason);
 }
 
 /// Whether a stored message that is not pending can no longer become a dead letter, because the filter

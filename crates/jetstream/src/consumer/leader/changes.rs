@@ -45,12 +45,11 @@ impl Leader {
         if acked > 0 && !self.working.definition().is_unacknowledged() {
             self.statistics.get_or_insert_default().note_finished(acked - applied.dead_lettered);
         }
-        self.count(Loss::Exhausted, applied.exhausted.len() - applied.acked_and_kept);
+        self.count(Loss::Exhausted, applied.exhausted.len());
         self.count(Loss::DeadLettered, applied.dead_lettered as usize);
         for sequence in &applied.given_up {
-            let now = ctx.now();
-            self.dead_letters.get_or_insert_default().add(*sequence, now);
-            self.send_dead_letters(ctx, now);
+            self.dead_letters.get_or_insert_default().add(*sequence, ctx.now());
+            self.send_dead_letters(ctx);
         }
         self.working.is_ready |= self.working.journal.held_bytes() > 0;
         self.working.journal.release_committed(ctx);
@@ -120,11 +119,8 @@ impl Leader {
             _ => ctx.store.state().first_sequence,
         };
         let purged = start.saturating_sub(1);
-        let floor = if self.working.state().is_holding() {
-            purged
-        } else {
-            purged.max(self.working.report.skipped())
-        };
+        let floor =
+            if self.working.state().is_holding() { purged } else { purged.max(self.working.report.skipped) };
         // After a proposed filter, the operation would follow the update that voids it.
         self.working.skip_to(ctx, purged, floor, !self.is_refiltering);
         if self.cursor.pass(purged) {
@@ -183,18 +179,18 @@ impl Leader {
         }
         let is_redirected = before.deliver_subject != config.deliver_subject;
         if is_redirected {
-            self.receivers.start_push(ctx, config, now);
+            self.receivers.start_push(ctx, config);
             self.pace.start_replay(ctx, &definition.settings);
             self.working.requeue_pending();
         }
         self.recount();
-        self.send_dead_letters(ctx, now);
+        self.send_dead_letters(ctx);
         if is_redirected || before.inactive_threshold != config.inactive_threshold {
-            self.receivers.restart_inactivity(ctx, config, now);
+            self.receivers.restart_inactivity(ctx, config);
         }
         if before.pause_until != config.pause_until {
             self.pace.set_pause(definition, now);
-            advisory::paused(ctx, definition, now);
+            advisory::paused(ctx, definition);
         }
     }
 

@@ -22,7 +22,6 @@ use std::time::Duration;
 
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
-use api::jetstream::advisory::DeadLetterFailed;
 use bytes::Bytes;
 use codec::header::{self, Builder};
 use serde::Deserialize;
@@ -33,6 +32,7 @@ use super::ack_subjects::AckSubjects;
 use super::advisory;
 use super::working::WorkingCopy;
 use crate::Feature;
+use crate::clock::api_time;
 use crate::consumer::context::Context;
 use crate::consumer::state::agenda::Agenda;
 use crate::consumer::state::key::name_of;
@@ -40,7 +40,7 @@ use crate::consumer::state::progress::Cause;
 use crate::consumer::state::replays::original;
 use crate::dead_letter::{ORIGINAL_PREFIX, PREFIX, job_headers};
 use crate::durability::{self, Durability};
-use crate::effect::{Advisory, Effect, Send};
+use crate::effect::{Effect, Send};
 use crate::headers;
 
 /// The timeout for a confirmation, and the pause after a refusal.
@@ -90,16 +90,12 @@ impl DeadLetterQueue {
         ctx: &mut Context<'_>,
         working: &mut WorkingCopy,
         subjects: &mut AckSubjects,
-        now: Timestamp,
     ) {
-        loop {
-            if let Some(sequence) = self.in_flight.pop_up_to(now) {
-                self.fail(ctx, working, sequence, (UNANSWERED, now));
-            } else if let Some(sequence) = self.take_due(now) {
-                self.send(ctx, working, subjects, sequence, now);
-            } else {
-                return;
-            }
+        while let Some(sequence) = self.in_flight.pop_up_to(ctx.now()) {
+            self.fail(ctx, working, sequence, UNANSWERED, Duration::ZERO);
+        }
+        while let Some(sequence) = self.take_due(ctx.now()) {
+            self.send(ctx, working, subjects, sequence);
         }
     }
 
@@ -109,28 +105,25 @@ impl DeadLetterQueue {
         working: &mut WorkingCopy,
         subjects: &mut AckSubjects,
         sequence: u64,
-        now: Timestamp,
     ) {
-        let (Some(pending), Some(cause)) =
-            (working.state().pending.get(&sequence).copied(), working.state().given_up(sequence).cloned())
-        else {
+        let state = working.state();
+        let Some((pending, cause)) = state.pending.get(&sequence).zip(state.given_up(sequence)) else {
             return;
         };
-        let message = match working.state().message(sequence, || ctx.store.load(sequence)) {
+        let message = match state.message(sequence, || ctx.store.load(sequence)) {
             Ok(Some(message)) => message,
             Ok(None) => return working.exhaust(sequence, ctx.now()),
             Err(error) => {
-                let text = error.to_string();
-                if self.fail(ctx, working, sequence, (&text, now.saturating_add(RETRY))) {
+                if self.fail(ctx, working, sequence, &error.to_string(), RETRY) {
                     ctx.effects.push(Effect::Damaged(error.damage()));
                 }
                 return;
             }
         };
         let headers =
-            with_conditions(ctx, &dead_letter_headers(ctx, working, &message, (pending.count, &cause)));
+            with_conditions(ctx, &dead_letter_headers(ctx, working, &message, (pending.count, cause)));
         let subject = Bytes::copy_from_slice(working.definition().config.dead_letter_subject.as_bytes());
-        self.in_flight.set(sequence, now.saturating_add(RETRY));
+        self.in_flight.set(sequence, ctx.now().saturating_add(RETRY));
         let reply = subjects.build(&message, NO_DELIVERY, pending.position, 0);
         let payload = message.payload;
         ctx.effects.push(Effect::Send(Send { subject, reply: Some(reply), headers, payload }));
@@ -145,7 +138,6 @@ impl DeadLetterQueue {
         body: &[u8],
     ) {
         let answer: PubAck = serde_json::from_slice(body).unwrap_or_default();
-        let now = ctx.now();
         let is_confirmed = answer.kept || !ctx.outside.cluster_version().allows(Feature::CheckedLetters);
         match answer.error {
             Some(error) => {
@@ -158,7 +150,7 @@ impl DeadLetterQueue {
                     "" => format!("refused with code {}", error.code),
                     text => text.to_owned(),
                 };
-                self.fail(ctx, working, sequence, (&text, now.saturating_add(RETRY)));
+                self.fail(ctx, working, sequence, &text, RETRY);
             }
             None if answer.stream.is_empty() || answer.seq == 0 || !is_confirmed => {
                 // The response is not from the letter's stream, so keep waiting.
@@ -167,36 +159,28 @@ impl DeadLetterQueue {
                 self.waiting.remove(sequence);
                 self.in_flight.remove(sequence);
                 self.error = None;
-                working.ack_dead_letter(sequence, now);
+                working.ack_dead_letter(sequence, ctx.now());
             }
         }
     }
 
-    /// Schedules another attempt at the given time. Returns true for the first failure after a success.
+    /// Schedules another attempt after the pause. Returns true for the first failure after a success.
     fn fail(
         &mut self,
         ctx: &mut Context<'_>,
         working: &WorkingCopy,
         sequence: u64,
-        (error, again): (&str, Timestamp),
+        error: &str,
+        pause: Duration,
     ) -> bool {
         if !working.state().is_given_up(sequence) {
             return false;
         }
         self.in_flight.remove(sequence);
-        self.waiting.set(sequence, again);
-        let first = self.error.is_none();
-        self.error = Some(error.into());
+        self.waiting.set(sequence, ctx.now().saturating_add(pause));
+        let first = self.error.replace(error.into()).is_none();
         if first {
-            let advisory = DeadLetterFailed {
-                stream: ctx.facts.name().to_owned(),
-                consumer: working.definition().name.to_string(),
-                stream_seq: original(sequence),
-                dead_letter_subject: working.definition().config.dead_letter_subject.clone(),
-                error: error.to_owned(),
-                domain: advisory::domain(ctx),
-            };
-            advisory::advise(ctx, Advisory::DeadLetterFailed(advisory));
+            advisory::dead_letter_failed(ctx, working.definition(), sequence, error.to_owned());
         }
         first
     }
@@ -271,8 +255,7 @@ fn dead_letter_headers(
     }
     built.number(b"Nats-Dead-Letter-Sequence", sequence);
     built.number(b"Nats-Dead-Letter-Deliveries", u64::from(deliveries));
-    let time = api::Time::from_unix_nanos(i128::from(message.timestamp.0)).to_string();
-    built.line(b"Nats-Dead-Letter-Time-Stamp", time.as_bytes());
+    built.line(b"Nats-Dead-Letter-Time-Stamp", api_time(message.timestamp).to_string().as_bytes());
     if let Some(original) = header::find(&message.headers, headers::MESSAGE_ID) {
         built.line(b"Nats-Dead-Letter-Msg-Id", original);
     }

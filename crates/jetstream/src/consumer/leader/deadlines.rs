@@ -5,7 +5,7 @@ use std::collections::BinaryHeap;
 
 use store::Timestamp;
 
-use crate::consumer::state::progress::{Holder, Pending, State};
+use crate::consumer::state::progress::{Holder, State};
 use crate::consumer::state::settings::Settings;
 
 /// The heap is rebuilt when it has this many entries for each pending message.
@@ -17,14 +17,6 @@ const STALE_MIN: usize = 1_024;
 #[derive(Debug, Default)]
 pub(super) struct Deadlines {
     heap: BinaryHeap<Reverse<(Timestamp, u64)>>,
-}
-
-/// What happens to a message whose ack wait has ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Overdue {
-    Redeliver(u64),
-    /// It has reached `max_deliver`.
-    GiveUp(u64),
 }
 
 impl Deadlines {
@@ -46,31 +38,23 @@ impl Deadlines {
 
     /// Takes all deadlines from the state.
     pub(super) fn rebuild(&mut self, state: &State, settings: &Settings) {
-        let deadline = |(sequence, pending): (&u64, &Pending)| {
-            let wait = settings.wait(pending.count)?;
-            Some(Reverse((Timestamp(pending.at.0.saturating_add(wait)), *sequence)))
-        };
-        self.heap = state.pending.iter().filter_map(deadline).collect();
+        let deadlines = state.pending.iter().filter_map(|(job, own)| Some((settings.due(own)?, *job)));
+        self.heap = deadlines.map(Reverse).collect();
     }
 
-    /// The next message whose ack wait has ended at `now`, and which is not queued for redelivery.
-    pub(super) fn pop(&mut self, now: Timestamp, state: &State, settings: &Settings) -> Option<Overdue> {
+    /// The next message whose ack wait has ended at `now`, and which is not queued for redelivery. Also returns whether it has
+    /// reached `max_deliver`.
+    pub(super) fn pop(&mut self, now: Timestamp, state: &State, settings: &Settings) -> Option<(u64, bool)> {
         while let Some(Reverse((deadline, sequence))) = self.heap.peek().copied()
             && deadline <= now
         {
             self.heap.pop();
             let Some(pending) = state.pending.get(&sequence) else { continue };
-            if state.is_given_up(sequence) {
-                continue;
-            }
-            let Some(wait) = settings.wait(pending.count) else { continue };
-            let due = Timestamp(pending.at.0.saturating_add(wait));
-            if due > now {
-                self.push(due, sequence);
-            } else if pending.count >= settings.deliver_max {
-                return Some(Overdue::GiveUp(sequence));
-            } else if pending.holder != Holder::DUE {
-                return Some(Overdue::Redeliver(sequence));
+            let is_last = pending.count >= settings.deliver_max;
+            match settings.due(pending).filter(|_| !state.is_given_up(sequence)) {
+                Some(due) if due > now => self.push(due, sequence),
+                Some(_) if is_last || pending.holder != Holder::DUE => return Some((sequence, is_last)),
+                _ => {}
             }
         }
         if self.heap.is_empty() {
@@ -87,6 +71,7 @@ mod tests {
 
     use super::*;
     use crate::consumer::state::job::{Await, Event};
+    use crate::consumer::state::progress::Pending;
 
     fn settings() -> Settings {
         let config = ConsumerConfig {
@@ -103,22 +88,16 @@ mod tests {
         let (settings, mut state) = (settings(), State::starting_at(1, None));
         let mut deadlines = Deadlines::default();
         for sequence in 1..=3 {
-            state.apply(
-                sequence,
-                &Event::Deliver { position: sequence, at: Timestamp(0), awaits: Await::Ack(Holder::UNKNOWN) },
-            );
+            state.apply(sequence, &Event::Deliver(Pending::new(sequence, Timestamp(0), 1), Await::Ack));
             deadlines.push(Timestamp(100), sequence);
         }
         state.apply(1, &Event::Ack);
-        state.apply(
-            2,
-            &Event::Redeliver { position: 4, at: Timestamp(50), count: 2, holder: Holder::UNKNOWN },
-        );
+        state.apply(2, &Event::Redeliver(Pending::new(4, Timestamp(50), 2)));
         let mut pop = |now| deadlines.pop(Timestamp(now), &state, &settings);
         assert_eq!(pop(99), None);
-        assert_eq!(pop(100), Some(Overdue::Redeliver(3)));
+        assert_eq!(pop(100), Some((3, false)));
         assert_eq!(pop(149), None);
-        assert_eq!(pop(150), Some(Overdue::GiveUp(2)));
+        assert_eq!(pop(150), Some((2, true)));
         assert_eq!(pop(1_000), None);
     }
 

@@ -42,14 +42,6 @@ pub(super) struct Round<'a> {
     pub(super) now: Timestamp,
 }
 
-/// Why no message may be delivered for the first time.
-#[derive(Debug, Clone, Copy)]
-enum Obstacle {
-    /// No event announces its end.
-    Memory,
-    Other(Idle),
-}
-
 impl Round<'_> {
     /// Delivers until the meter is spent, redeliveries first. Returns true if more can be delivered.
     pub(super) fn run(mut self, ctx: &mut Context<'_>) -> bool {
@@ -85,8 +77,9 @@ impl Round<'_> {
     fn stop(&mut self, ctx: &mut Context<'_>, idle: Idle) {
         let definition = self.committed.definition();
         self.receivers.settle(ctx, definition, idle);
-        if idle == Idle::Congested {
-            self.pace.delay(self.now.saturating_add(CONGESTION_PAUSE));
+        if matches!(idle, Idle::Congested | Idle::NoMemory) {
+            let pause = if idle == Idle::Congested { CONGESTION_PAUSE } else { PAUSE };
+            self.pace.delay(self.now.saturating_add(pause));
         }
         self.working.is_ready = false;
         self.ack_subjects.shrink();
@@ -174,7 +167,7 @@ impl Round<'_> {
 
     /// The job of the state that goes next. `None` stands for the next message of the stream.
     #[inline]
-    fn next_job(&mut self, ctx: &Context<'_>, rest: Rest) -> Result<Option<Next>, Idle> {
+    fn next_job(&self, ctx: &Context<'_>, rest: Rest) -> Result<Option<Next>, Idle> {
         let settings = &self.committed.definition().settings;
         if self.working.scheduler().is_some_and(|own| own.unread.is_at_pending()) {
             return Err(Idle::Later);
@@ -185,7 +178,7 @@ impl Round<'_> {
         } else if self.working.state().pending.len() >= settings.pending_max {
             return Err(Idle::Blocked);
         }
-        self.check_new(ctx, false).map_err(|obstacle| self.wait(obstacle))?;
+        self.check_new(ctx, false)?;
         let Some(scheduler) = self.working.scheduler() else {
             let (state, parked) = (self.working.state(), &self.working.state().parked);
             let is_there =
@@ -202,7 +195,7 @@ impl Round<'_> {
     }
 
     /// The job of the fairness key whose turn it is.
-    fn next_turn(&mut self, ctx: &Context<'_>, rest: Rest) -> Result<Next, Idle> {
+    fn next_turn(&self, ctx: &Context<'_>, rest: Rest) -> Result<Next, Idle> {
         let (allowed, obstacle) = match self.check_new(ctx, false) {
             Ok(()) => (Offer::FirstBesideRetries, None),
             Err(obstacle) if self.check_new(ctx, true).is_ok() => (Offer::First, Some(obstacle)),
@@ -211,7 +204,7 @@ impl Round<'_> {
         let scheduler = self.working.scheduler().ok_or(Idle::Empty)?;
         let (offer, is_at_limit) = (scheduler.last_offer(), scheduler.free() == 0);
         scheduler.next(allowed).ok_or_else(|| match obstacle.filter(|_| offer > Some(allowed)) {
-            Some(obstacle) => self.wait(obstacle),
+            Some(obstacle) => obstacle,
             None if offer.is_some() || is_at_limit => Idle::Blocked,
             None if rest != Rest::Nothing => Idle::Later,
             None => Idle::Empty,
@@ -228,8 +221,9 @@ impl Round<'_> {
         let state = self.working.state();
         match state.message(job, || self.reader.load(ctx.store, ctx.effects, job)) {
             Ok(Some(message)) if state.parked.contains(job) => Ok(Some(Candidate { message, delivery: 1 })),
-            Ok(_) if self.working.scheduler().is_some() => {
-                self.working.skip(job, share);
+            // The next leader looks for it again.
+            Ok(_) if let Some(scheduler) = self.working.scheduler_mut() => {
+                scheduler.skip(job, share);
                 Ok(None)
             }
             Err(Error::Cold(_)) => Err(Idle::Later),
@@ -242,22 +236,15 @@ impl Round<'_> {
 
     /// Whether a message may be delivered for the first time. `is_healthy_key` stands for a fairness key without retries.
     #[inline]
-    fn check_new(&self, ctx: &Context<'_>, is_healthy_key: bool) -> Result<(), Obstacle> {
+    fn check_new(&self, ctx: &Context<'_>, is_healthy_key: bool) -> Result<(), Idle> {
         if !may_deliver(ctx.outside.limits(), self.working.state().pending.len(), is_healthy_key) {
-            Err(Obstacle::Memory)
+            Err(Idle::NoMemory)
         } else if self.is_refiltering {
-            Err(Obstacle::Other(Idle::Later))
+            Err(Idle::Later)
         } else if self.working.scheduler().is_some_and(|own| own.has_keyless_jobs()) {
-            Err(Obstacle::Other(Idle::NoReceiver))
+            Err(Idle::NoReceiver)
         } else {
             Ok(())
-        }
-    }
-
-    fn wait(&mut self, obstacle: Obstacle) -> Idle {
-        match obstacle {
-            Obstacle::Memory => self.pace.delay(self.now.saturating_add(PAUSE)),
-            Obstacle::Other(idle) => idle,
         }
     }
 
@@ -265,19 +252,13 @@ impl Round<'_> {
     pub(super) fn next_in_order(&mut self, ctx: &mut Context<'_>) -> Result<Message, Idle> {
         let filter = &self.committed.definition().settings.filter;
         loop {
-            let found = self.cursor.peek(ctx, self.reader, filter, self.working.state());
-            let Poll::Ready(found) = found else { return Err(Idle::Later) };
-            let error = match found {
-                Ok(Some(message)) => return Ok(message),
-                Ok(None) => {
-                    return self
-                        .cursor
-                        .proposed(self.proposed(ctx), filter)
-                        .next()
-                        .cloned()
-                        .ok_or(Idle::Empty);
+            let error = match self.cursor.peek(ctx, self.reader, filter, self.working.state()) {
+                Poll::Pending => return Err(Idle::Later),
+                Poll::Ready(Ok(stored)) => {
+                    let proposed = || self.cursor.proposed(self.proposed(ctx), filter).next().cloned();
+                    return stored.or_else(proposed).ok_or(Idle::Empty);
                 }
-                Err(error) => error,
+                Poll::Ready(Err(error)) => error,
             };
             ctx.effects.push(Effect::Damaged(error.damage()));
             // Skip the damaged range, so that it does not block later messages.
@@ -310,7 +291,7 @@ impl Round<'_> {
             return Err(Idle::Blocked);
         }
         if is_parked {
-            self.working.hold(message);
+            self.working.scheduler_mut().into_iter().for_each(|own| own.hold(message));
         } else {
             self.cursor.taken(self.working.state(), message.sequence);
             self.working.park(ctx, message.sequence, message.into());
@@ -352,7 +333,7 @@ impl Round<'_> {
         if let Some(status) = receiver.after {
             send_status(ctx, to, status);
         }
-        if let Some(push) = self.receivers.push() {
+        if let Some(push) = &mut self.receivers.push {
             push.sent(ctx, definition, size, self.now);
         }
     }

@@ -16,7 +16,7 @@ use super::working::WorkingCopy;
 use crate::consumer::context::{Context, Loss};
 use crate::consumer::state::job::JobState as Phase;
 use crate::consumer::state::progress::{Pending, State};
-use crate::consumer::state::settings::{keeps_messages, nanos};
+use crate::consumer::state::settings::keeps_messages;
 use crate::problems::{ConsumerFacts, Outcomes, RecentOutcomes, Sample, Samples};
 
 /// The pending messages that one report examines. It counts the others as unknown.
@@ -146,7 +146,7 @@ impl Leader {
             oldest_delivery: oldest
                 .map(|(_, own)| (own.count, ctx.now().saturating_since(own.at)))
                 .unwrap_or_default(),
-            ack_wait: nanos(oldest.and_then(|(_, own)| settings.wait(own.count)).unwrap_or(0)),
+            ack_wait: Nanos(oldest.and_then(|(_, own)| settings.wait(own.count)).unwrap_or(0)).duration(),
             is_retrying: oldest.is_some_and(|(job, own)| {
                 matches!(state.state_of_pending(*job, own), Phase::Delayed | Phase::Due)
             }),
@@ -164,8 +164,8 @@ impl Leader {
                 worker.running += 1;
             }
         }
-        for holder in self.receivers.pulls().holders() {
-            workers.entry(holder).and_modify(|worker| worker.pulls += 1);
+        for pull in self.receivers.pulls.iter() {
+            workers.entry(pull.holder).and_modify(|worker| worker.pulls += 1);
         }
         jobs.workers = workers.into_values().filter(|worker| worker.running + worker.pulls > 0).collect();
         jobs.workers.sort_unstable_by(|one, other| {
@@ -185,8 +185,7 @@ impl Leader {
 fn longest_due(working: &WorkingCopy, now: Timestamp) -> Nanos {
     let since = working.redeliveries().iter().take(EXAMINED_MAX).find_map(|job| {
         let pending = working.state().pending.get(&job)?;
-        let due_at =
-            pending.at.saturating_add(nanos(working.definition().settings.wait(pending.count).unwrap_or(0)));
+        let due_at = working.definition().settings.due(pending).unwrap_or(pending.at);
         working.scheduler().map_or(Some(due_at), |own| own.available_since(job, due_at))
     });
     now.saturating_since(since.unwrap_or(now)).into()

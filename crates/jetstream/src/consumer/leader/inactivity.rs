@@ -12,7 +12,6 @@ use super::pull_queue::Pulls;
 use crate::consumer::context::Context;
 use crate::consumer::state::definition::Definition;
 use crate::consumer::state::progress::State;
-use crate::consumer::state::settings::nanos;
 
 /// Added to the threshold of pull consumers, so that many of them are not deleted at once.
 const JITTER_MILLIS: std::ops::Range<u64> = 100..1_000;
@@ -38,7 +37,7 @@ impl Inactivity {
         self.active_at = now;
         if let Some(due) = &mut self.due {
             // The timer may be set for the end of an ack wait that this activity has cut short.
-            let latest = nanos(config.inactive_threshold.0) + Duration::from_millis(JITTER_MILLIS.end);
+            let latest = config.inactive_threshold.duration() + Duration::from_millis(JITTER_MILLIS.end);
             *due = now.saturating_add(latest).min(*due);
         }
     }
@@ -51,7 +50,7 @@ impl Inactivity {
         bound: bool,
         since: Timestamp,
     ) {
-        let threshold = nanos(config.inactive_threshold.0);
+        let threshold = config.inactive_threshold.duration();
         self.due = (!threshold.is_zero() && !bound).then(|| {
             let jitter =
                 JITTER_MILLIS.start + ctx.outside.random() % (JITTER_MILLIS.end - JITTER_MILLIS.start);
@@ -66,21 +65,17 @@ impl Inactivity {
         definition: &Definition,
         state: &State,
         pulls: &mut Pulls,
-        now: Timestamp,
     ) {
         let Definition { config, settings, .. } = definition;
-        let threshold = nanos(config.inactive_threshold.0);
+        let (now, threshold) = (ctx.now(), config.inactive_threshold.duration());
         if self.due.is_some_and(|due| due.saturating_add(LATE) < now) {
             self.active_at = now;
         }
         // Deleting the consumer would lose its unconfirmed dead letters and its replayed jobs.
-        let busy = pulls.sweep(ctx, now) > 0 || state.has_dead_letters() || state.has_replayed_jobs();
+        let busy = pulls.sweep(ctx) > 0 || state.has_dead_letters() || state.has_replayed_jobs();
         let mut used_until = if busy { now } else { self.active_at.max(pulls.active_at) };
         if config.is_pull() && used_until.saturating_add(threshold) <= now {
-            let ack_waits = state
-                .pending
-                .values()
-                .map(|pending| pending.at.saturating_add(nanos(settings.wait(pending.count).unwrap_or(0))));
+            let ack_waits = state.pending.values().map(|own| settings.due(own).unwrap_or(own.at));
             used_until = ack_waits.fold(used_until, Timestamp::max);
         }
         if used_until.saturating_add(threshold) > now {

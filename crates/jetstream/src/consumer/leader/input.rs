@@ -1,11 +1,10 @@
 //! Input from clients: acks, pull requests, flow control responses and interest.
 
-use api::jetstream::consumer::AckPolicy;
+use api::jetstream::consumer::{AckPolicy, PriorityPolicy};
 use bytes::Bytes;
 
 use super::Leader;
 use super::ack::{Acknowledgement, Verb, acknowledge, is_filtered_out, terminate};
-use super::advisory::Delivery;
 use super::dead_letters::NO_DELIVERY;
 use super::pull::PullMessage;
 use super::wire::{JOB_ENDED, header_number, send_status};
@@ -36,10 +35,10 @@ impl Leader {
                 // It may be meant for an earlier consumer of this name.
                 !matches!(verb, Verb::Ack | Verb::Terminate(_))
             } else {
-                self.execute(ctx, &verb, ack, sequence)
+                self.execute(ctx, &verb, AckTokens { stream_sequence: sequence, ..ack.tokens })
             };
         match (verb, ack.reply) {
-            (Verb::Next(body), Some(reply)) => {
+            (Verb::Next(body), Some(reply)) if !reply.is_empty() => {
                 self.pull(ctx, PullMessage { reply, headers: &[], body, holder })
             }
             (Verb::Progress, Some(reply)) if self.has_ended(sequence) => {
@@ -59,30 +58,22 @@ impl Leader {
     }
 
     /// Executes the ack of a delivered message. Returns false if it must not be confirmed.
-    fn execute(
-        &mut self,
-        ctx: &mut Context<'_>,
-        verb: &Verb<'_>,
-        ack: &Acknowledgement<'_>,
-        sequence: u64,
-    ) -> bool {
-        let AckTokens { deliveries: count, consumer_sequence: consumer, .. } = ack.tokens;
-        let (now, working, delivery) =
-            (ctx.now(), &mut self.working, Delivery { stream: sequence, consumer, count });
-        self.receivers.touch(&working.definition().config, now);
+    fn execute(&mut self, ctx: &mut Context<'_>, verb: &Verb<'_>, ack: AckTokens) -> bool {
+        let (now, working, sequence) = (ctx.now(), &mut self.working, ack.stream_sequence);
+        self.receivers.inactivity.touch(&working.definition().config, now);
         working.advance(now);
         if matches!(verb, Verb::Ack | Verb::Next(_) | Verb::Nak(_) | Verb::Terminate(_)) {
             working.release_displaced(sequence, now);
         }
         match *verb {
-            Verb::Ack | Verb::Next(_) => acknowledge(working, ctx, delivery, now),
+            Verb::Ack | Verb::Next(_) => acknowledge(working, ctx, ack, now),
             Verb::Nak(delay) => {
-                let has_failed = working.nak(ctx, delivery, delay, now);
+                let has_failed = working.nak(ctx, ack, delay);
                 self.statistics.get_or_insert_default().naks += u64::from(has_failed);
             }
             Verb::Progress => {
                 self.statistics.get_or_insert_default().note_progress(working.state(), sequence);
-                working.postpone(sequence, now, now);
+                working.postpone(sequence, now);
                 working.report.delivered_at = Some(now);
             }
             // A confirmation would promise a dead letter that will never be written.
@@ -90,7 +81,7 @@ impl Leader {
             Verb::Terminate(reason) => {
                 let (pending, was_running) =
                     (working.state().pending.len(), working.state().state_of(sequence).is_in_attempt());
-                terminate(working, ctx, delivery, reason, now);
+                terminate(working, ctx, ack, reason);
                 let is_dropped = working.state().pending.len() < pending;
                 self.statistics.get_or_insert_default().terminated += u64::from(was_running && !is_dropped);
                 self.count(Loss::Terminated, usize::from(is_dropped));
@@ -103,10 +94,9 @@ impl Leader {
     /// Handles a response to a dead letter, from its stream or from any subscriber.
     fn handle_letter_response(&mut self, ctx: &mut Context<'_>, sequence: u64, body: &[u8]) {
         if self.working.state().is_given_up(sequence) {
-            let now = ctx.now();
-            self.receivers.touch(&self.working.definition().config, now);
+            self.receivers.inactivity.touch(&self.working.definition().config, ctx.now());
             self.dead_letters.get_or_insert_default().handle_response(ctx, &mut self.working, sequence, body);
-            self.send_dead_letters(ctx, now);
+            self.send_dead_letters(ctx);
         }
     }
 
@@ -122,32 +112,15 @@ impl Leader {
             return;
         }
         let jobs = self.working.state().pending.values().map(|pending| pending.holder);
-        let holder = self.workers.holder_of(headers, jobs.chain(self.receivers.pulls().holders()));
+        let holder =
+            self.workers.holder_of(headers, jobs.chain(self.receivers.pulls.iter().map(|pull| pull.holder)));
         self.pull(ctx, PullMessage { reply, headers, body, holder });
-    }
-
-    fn pull(&mut self, ctx: &mut Context<'_>, message: PullMessage<'_>) {
-        let Some(request) = message.read(ctx, &self.working.definition().config) else { return };
-        self.with_ordered_output(ctx, |leader, ctx| {
-            let Self { working, receivers, cursor, .. } = leader;
-            let (now, definition) = (ctx.now(), working.definition());
-            receivers.touch(&definition.config, now);
-            let deliverable = |ctx: &mut Context<'_>| {
-                // While the count goes on, the request is queued. It ends if the search then finds nothing.
-                let pending = cursor.backlog.poll_pending(ctx, &definition.settings.filter, working.state());
-                pending.map_or(u64::MAX, |pending| pending + working.redeliveries().len() as u64)
-            };
-            if receivers.admission(definition).accept(ctx, message, &request, now, deliverable) {
-                working.is_ready = true;
-                leader.account();
-            }
-        });
     }
 
     /// Handles a flow control response. With ack policy `flow_control`, its headers acknowledge messages.
     pub fn handle_flow_control(&mut self, ctx: &mut Context<'_>, subject: &[u8], headers: &[u8]) {
         let definition = self.working.definition();
-        if !self.receivers.push().is_some_and(|push| push.handle_response(ctx, definition, subject)) {
+        if !self.receivers.push.as_mut().is_some_and(|push| push.handle_response(ctx, definition, subject)) {
             return;
         }
         if definition.settings.ack == AckPolicy::FlowControl
@@ -162,25 +135,30 @@ impl Leader {
 
     /// Interest in the deliver subject changed.
     pub fn handle_interest(&mut self, ctx: &mut Context<'_>) {
-        let (now, config) = (ctx.now(), &self.working.definition().config);
-        if self.receivers.push().is_some_and(|push| push.handle_interest(ctx, config)) {
-            self.receivers.restart_inactivity(ctx, config, now);
+        let config = &self.working.definition().config;
+        if self.receivers.push.as_mut().is_some_and(|push| push.handle_interest(ctx, config)) {
+            self.receivers.restart_inactivity(ctx, config);
             self.working.is_ready |= self.receivers.is_waiting();
         }
     }
 
     /// Serves a mirror or source only after it has asked again, with a new deliver subject.
     pub(crate) fn dismiss_reader(&mut self, ctx: &Context<'_>) {
-        self.receivers.push().into_iter().for_each(|push| push.dismiss(ctx.now()));
+        self.receivers.push.iter_mut().for_each(|push| push.dismiss(ctx.now()));
     }
 
     /// Removes the pin on request, so that the next delivery pins a client.
     pub fn unpin(&mut self, ctx: &mut Context<'_>) {
-        self.working.is_ready |= self.receivers.unpin(ctx, self.working.definition());
+        if self.working.definition().settings.priority == PriorityPolicy::PinnedClient {
+            self.receivers.pinning.remove(ctx, self.working.definition(), "admin");
+            self.working.is_ready = true;
+        }
     }
 
     /// Ends the waiting requests because the server is shutting down.
     pub(crate) fn shut_down(&mut self, ctx: &mut Context<'_>) {
-        self.with_ordered_output(ctx, |leader, ctx| leader.receivers.shut_down(ctx));
+        self.with_ordered_output(ctx, |leader, ctx| {
+            leader.receivers.pulls.drain().for_each(|pull| pull.end(ctx, "409 Server Shutdown"));
+        });
     }
 }

@@ -23,7 +23,6 @@ use crate::consumer::context::Context;
 use crate::consumer::state::job::JobState;
 use crate::consumer::state::progress::State;
 use crate::consumer::state::replays::{ALIAS, is_alias, original};
-use crate::consumer::state::settings::nanos;
 use crate::effect::Priority;
 use crate::reader::Reader;
 use crate::request::JobRequest;
@@ -64,12 +63,6 @@ enum Position {
     /// This job, and no other.
     Only(u64),
     End,
-}
-
-/// What a step has read of a message.
-struct Found {
-    subject: Bytes,
-    time: Timestamp,
 }
 
 impl JobQuery {
@@ -330,21 +323,21 @@ impl Leader {
             let subject = if is_alias(job) { replayed } else { store.subject_of(job)? };
             let Some(subject) = subject.filter(is_selected) else { return Ok(None) };
             let time = if is_cancel { Some(Timestamp::default()) } else { published_at(state, store, job)? };
-            Ok(time.map(|time| Found { subject, time }))
+            Ok(time.map(|time| (subject, time)))
         })?;
-        let Some(found) = found else { return Ok(false) };
+        let Some((subject, time)) = found else { return Ok(false) };
         if is_cancel {
-            self.working.cancel(ctx, job, &found.subject);
+            self.working.cancel(ctx, job, &subject);
             self.statistics.get_or_insert_default().cancelled += 1;
             own.page.cancelled += 1;
         } else {
-            own.text_bytes += 2 * found.subject.len();
-            own.page.jobs.push(Job { state: shown, ..self.describe_job(ctx, job, &found) });
+            own.text_bytes += 2 * subject.len();
+            own.page.jobs.push(Job { state: shown, ..self.describe_job(ctx, job, &subject, time) });
         }
         Ok(true)
     }
 
-    fn describe_job(&self, ctx: &Context<'_>, job: u64, Found { subject, time }: &Found) -> Job {
+    fn describe_job(&self, ctx: &Context<'_>, job: u64, subject: &[u8], time: Timestamp) -> Job {
         let (state, settings) = (self.working.state(), &self.working.definition().settings);
         let (phase, pending, scheduler) =
             (state.state_of(job), state.pending.get(&job), self.working.scheduler());
@@ -353,13 +346,13 @@ impl Leader {
             .and_then(|own| self.workers.get(own.holder))
             .unwrap_or_default();
         let retry = pending.filter(|own| own.count < settings.deliver_max && phase != JobState::GivenUp);
-        let due = retry.and_then(|own| Some(own.at.saturating_add(nanos(settings.wait(own.count)?))));
+        let due = retry.and_then(|own| settings.due(own));
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         Job {
             seq: original(job),
             subject: text(subject),
             key: scheduler.and_then(|own| own.name_of(subject)).map(|name| text(&name)).unwrap_or_default(),
-            time: api_time(*time),
+            time: api_time(time),
             attempts: pending
                 .map(|own| own.count)
                 .or_else(|| state.exhausted.get(&job).copied())

@@ -15,7 +15,7 @@ use crate::consumer::context::Context;
 use crate::consumer::state::command::{Batch, Operation};
 use crate::consumer::state::committed::Committed;
 use crate::consumer::state::definition::Definition;
-use crate::consumer::state::progress::{Cause, Position};
+use crate::consumer::state::progress::Position;
 use crate::consumer::state::settings::Settings;
 use crate::effect::Effect;
 
@@ -26,7 +26,8 @@ const HELD_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Journal {
-    batch: Batch,
+    /// The command of this turn.
+    pub(super) batch: Batch,
     /// The messages to send when `batch` is applied.
     output: Vec<Effect>,
     /// The same for each proposed command.
@@ -37,7 +38,7 @@ pub(super) struct Journal {
     held_bytes: usize,
     /// Every delivery is logged. Otherwise only the position is, at `position_due`.
     pub(super) logs_deliveries: bool,
-    position_due: Option<Timestamp>,
+    pub(super) position_due: Option<Timestamp>,
 }
 
 impl Journal {
@@ -46,21 +47,8 @@ impl Journal {
         self.batch.push(operation, now);
     }
 
-    pub(super) fn record_given_up(&mut self, sequence: u64, cause: &Cause, now: Timestamp) {
-        self.batch.push_given_up(sequence, cause, now);
-    }
-
-    /// The time that replicas will record for the next operation.
-    pub(super) fn time(&self, now: Timestamp) -> Timestamp {
-        self.batch.time(now)
-    }
-
     pub(super) fn schedule_position(&mut self, now: Timestamp) {
         self.position_due.get_or_insert_with(|| now.saturating_add(POSITION_INTERVAL));
-    }
-
-    pub(super) fn position_due(&self) -> Option<Timestamp> {
-        self.position_due
     }
 
     /// Logs how far a consumer with ack policy `none` has come, if the committed state lags behind.
@@ -79,14 +67,14 @@ impl Journal {
         if self.batch.is_empty() {
             return false;
         }
-        self.has_dead_letters = self.batch.has_dead_letters();
+        self.has_dead_letters = self.batch.dead_letters;
         self.batch.take(generation, out);
         self.in_flight.push_back(std::mem::take(&mut self.output));
         true
     }
 
     pub(super) fn drop_command(&mut self) {
-        self.batch.forget_operations();
+        self.batch = Batch::default();
         self.output.clear();
         // A command stays in flight for ever, so that a repeated ack is not confirmed either.
         self.in_flight = VecDeque::from([Vec::new()]);
@@ -134,7 +122,7 @@ impl Journal {
             ctx.effects.queue.extend(std::mem::take(output));
         }
         self.held_bytes = 0;
-        self.batch.forget_operations();
+        self.batch = Batch::default();
     }
 
     /// Subjects that held deliveries and status messages are addressed to.

@@ -120,14 +120,14 @@ impl Leader {
         for sequence in committed.state().dead_letters.iter().flat_map(|log| log.open.keys()) {
             leader.dead_letters.get_or_insert_default().add(*sequence, now);
         }
-        leader.send_dead_letters(ctx, now);
-        leader.receivers.start_push(ctx, &definition.config, now);
+        leader.send_dead_letters(ctx);
+        leader.receivers.start_push(ctx, &definition.config);
         leader.pace.start_replay(ctx, &definition.settings);
         leader.pace.set_pause(definition, now);
         if is_fresh && definition.pause_remaining(now).is_some() {
-            advisory::paused(ctx, definition, now);
+            advisory::paused(ctx, definition);
         }
-        leader.receivers.restart_inactivity(ctx, &definition.config, now);
+        leader.receivers.restart_inactivity(ctx, &definition.config);
         leader
     }
 
@@ -199,7 +199,7 @@ impl Leader {
 
     /// Whether the consumer has been unused for its inactive threshold.
     pub fn wants_deletion(&self) -> bool {
-        self.receivers.is_abandoned()
+        self.receivers.inactivity.has_expired
     }
 
     /// Whether a client waits for messages.
@@ -224,7 +224,8 @@ impl Leader {
 
     /// The reply subjects of the pull requests that wait for a message or for its commit. They may repeat.
     pub(super) fn pull_replies(&self) -> impl Iterator<Item = &[u8]> {
-        self.receivers.pulls().replies().chain(self.working.journal.held_receivers()).map(|to| &to[..])
+        let waiting = self.receivers.pulls.iter().map(|pull| &pull.reply);
+        waiting.chain(self.working.journal.held_receivers()).map(|to| &to[..])
     }
 
     /// Moves this turn's command to `out`. Returns false if there is nothing to replicate.
@@ -253,7 +254,7 @@ impl Leader {
     pub fn poll_timeout(&self) -> Option<Timestamp> {
         let timeouts = [
             self.working.first_deadline(),
-            self.working.journal.position_due(),
+            self.working.journal.position_due,
             self.receivers.first_timeout(),
             self.pace.first_timeout(),
             self.dead_letters.as_deref().and_then(DeadLetterQueue::first),
@@ -264,17 +265,16 @@ impl Leader {
     pub(super) fn handle_timeout(&mut self, ctx: &mut Context<'_>, committed: &Committed) {
         let (now, definition) = (ctx.now(), committed.definition());
         self.with_ordered_output(ctx, |leader, ctx| {
-            if leader.working.journal.position_due().is_some_and(|due| due <= now) {
+            if leader.working.journal.position_due.is_some_and(|due| due <= now) {
                 leader.log_position(committed, now);
             }
             if let timed_out @ 1.. = leader.working.check_overdue(ctx, now) {
                 leader.statistics.get_or_insert_default().timed_out += timed_out;
             }
-            leader.send_dead_letters(ctx, now);
+            leader.send_dead_letters(ctx);
             let Self { working, receivers, pace, cursor, .. } = leader;
-            working.is_ready |= pace.handle_timeout(ctx, definition, now);
-            working.is_ready |=
-                receivers.handle_timeout(ctx, definition, working.state(), cursor.searched(), now);
+            working.is_ready |= pace.handle_timeout(ctx, definition);
+            working.is_ready |= receivers.handle_timeout(ctx, definition, working.state(), cursor.searched());
         });
     }
 
@@ -345,18 +345,18 @@ impl Leader {
     }
 
     /// Publishes the dead letters that are due.
-    fn send_dead_letters(&mut self, ctx: &mut Context<'_>, now: Timestamp) {
+    fn send_dead_letters(&mut self, ctx: &mut Context<'_>) {
         if !self.working.definition().settings.dead_letters {
-            cancel_dead_letters(&mut self.working, now);
+            cancel_dead_letters(&mut self.working, ctx.now());
             self.dead_letters = None;
         } else if let Some(queue) = &mut self.dead_letters {
-            queue.send_due(ctx, &mut self.working, &mut self.ack_subjects, now);
+            queue.send_due(ctx, &mut self.working, &mut self.ack_subjects);
         }
     }
 
     /// Updates the working memory that the consumer is charged for.
     fn account(&mut self) {
-        let (pulls, State { pending, .. }) = (self.receivers.pulls(), self.working.state());
+        let (pulls, State { pending, .. }) = (&self.receivers.pulls, self.working.state());
         let keys = self.working.job_bytes().iter().sum::<usize>();
         let bytes = pulls.reply_bytes() + self.workers.bytes() + self.working.journal.held_bytes() + keys;
         self.charge.set(pulls.len(), bytes, pending.len());

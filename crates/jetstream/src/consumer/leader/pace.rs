@@ -76,16 +76,11 @@ impl Pace {
     }
 
     /// Returns true if a delay or the pause has ended.
-    pub(super) fn handle_timeout(
-        &mut self,
-        ctx: &mut Context<'_>,
-        definition: &Definition,
-        now: Timestamp,
-    ) -> bool {
-        let Some(timers) = &mut self.0 else { return false };
+    pub(super) fn handle_timeout(&mut self, ctx: &mut Context<'_>, definition: &Definition) -> bool {
+        let (Some(timers), now) = (&mut self.0, ctx.now()) else { return false };
         let is_resumed = timers.paused_until.take_if(|until| *until <= now).is_some();
         if is_resumed {
-            advisory::paused(ctx, definition, now);
+            advisory::paused(ctx, definition);
         }
         let may_park = timers.park_at.take_if(|time| *time <= now).is_some();
         timers.not_before.take_if(|time| *time <= now).is_some() || may_park || is_resumed
@@ -93,16 +88,9 @@ impl Pace {
 
     /// When the replay policy allows a message, or `None` for now.
     pub(super) fn wait(&self, message: Timestamp, sequence: u64, now: Timestamp) -> Option<Timestamp> {
-        let (timers, mut at) = (self.0.as_ref()?, now);
-        if let Some((last, sent)) = timers.last
-            && sequence <= timers.replay_to
-        {
-            let gap = message.0.saturating_sub(last.0);
-            if gap > REPLAY_GAP_MIN {
-                at = at.max(Timestamp(sent.0.saturating_add(gap)));
-            }
-        }
-        (at > now).then_some(at)
+        let (last, sent) = self.0.as_ref().filter(|timers| sequence <= timers.replay_to)?.last?;
+        let gap = message.0.saturating_sub(last.0);
+        Some(Timestamp(sent.0.saturating_add(gap))).filter(|at| gap > REPLAY_GAP_MIN && *at > now)
     }
 
     /// When the rate allows a message of this size. As on nats-server, the burst is the largest possible message.

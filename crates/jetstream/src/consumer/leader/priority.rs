@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-use api::jetstream::advisory::{ConsumerGroupPinned, ConsumerGroupUnpinned};
 use store::Timestamp;
 
 use super::advisory;
 use super::wire::random_text;
 use crate::consumer::context::Context;
 use crate::consumer::state::definition::Definition;
-use crate::effect::Advisory;
 
 /// The default of `priority_timeout`.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(120);
@@ -39,54 +37,30 @@ impl Pinning {
 
     /// Extends the pin if it has this id. Returns false if another client is pinned.
     pub(super) fn refresh(&mut self, ctx: &Context<'_>, definition: &Definition, id: &str) -> bool {
-        let until = ctx.now().saturating_add(pin_timeout(definition));
         let Some(pin) = &mut self.0 else { return true };
         if *pin.id != *id {
             return false;
         }
-        pin.until = until;
+        pin.until = pin_end(ctx, definition);
         true
     }
 
     /// Pins a client and returns its new id.
-    pub(super) fn assign(
-        &mut self,
-        ctx: &mut Context<'_>,
-        definition: &Definition,
-        now: Timestamp,
-    ) -> String {
+    pub(super) fn assign(&mut self, ctx: &mut Context<'_>, definition: &Definition) -> String {
         let id = random_text(ctx, ID_LENGTH);
-        let until = now.saturating_add(pin_timeout(definition));
-        self.0 = Some(Box::new(Pin { id: id.as_str().into(), since: now, until }));
-        let advisory = ConsumerGroupPinned {
-            account: ctx.facts.account().to_owned(),
-            stream: ctx.facts.name().to_owned(),
-            consumer: definition.name.to_string(),
-            domain: advisory::domain(ctx),
-            group: definition.config.priority_groups.first().cloned().unwrap_or_default(),
-            pinned_id: id.clone(),
-        };
-        advisory::advise(ctx, Advisory::Pinned(advisory));
+        let pin = Pin { id: id.as_str().into(), since: ctx.now(), until: pin_end(ctx, definition) };
+        self.0 = Some(Box::new(pin));
+        advisory::pinned(ctx, definition, id.clone());
         id
     }
 
     pub(super) fn remove(&mut self, ctx: &mut Context<'_>, definition: &Definition, reason: &str) {
         self.0 = None;
-        let advisory = ConsumerGroupUnpinned {
-            account: ctx.facts.account().to_owned(),
-            stream: ctx.facts.name().to_owned(),
-            consumer: definition.name.to_string(),
-            domain: advisory::domain(ctx),
-            group: definition.config.priority_groups.first().cloned().unwrap_or_default(),
-            reason: reason.to_owned(),
-        };
-        advisory::advise(ctx, Advisory::Unpinned(advisory));
+        advisory::unpinned(ctx, definition, reason.to_owned());
     }
 }
 
-fn pin_timeout(definition: &Definition) -> Duration {
-    match definition.config.priority_timeout.0 {
-        nanos @ 1.. => Duration::from_nanos(nanos as u64),
-        _ => TIMEOUT_DEFAULT,
-    }
+fn pin_end(ctx: &Context<'_>, definition: &Definition) -> Timestamp {
+    let timeout = definition.config.priority_timeout.duration();
+    ctx.now().saturating_add(if timeout.is_zero() { TIMEOUT_DEFAULT } else { timeout })
 }

@@ -1,5 +1,6 @@
 //! Parses, validates and admits pull requests.
 
+use std::borrow::Cow;
 use std::sync::atomic::Ordering::Relaxed;
 
 use api::jetstream::consumer::{ConsumerConfig, PriorityPolicy};
@@ -8,6 +9,7 @@ use api::jetstream::request::Pull as Request;
 use bytes::Bytes;
 use store::Timestamp;
 
+use super::Leader;
 use super::priority::Pinning;
 use super::pull_queue::{Pull, Pulls};
 use super::wire::{header_number, send_status};
@@ -26,6 +28,9 @@ const PRIORITY_MAX: i64 = 9;
 const HEARTBEAT_MIN: i64 = 1_000_000;
 /// Longer ids match no pin, and are refused so that waiting requests do not keep them in memory.
 const PIN_ID_MAX: usize = 64;
+
+/// The status line that ends a request at once.
+type Refusal = Cow<'static, str>;
 
 /// Parses the body of a request: empty, a batch size, or JSON.
 fn parse(body: &[u8]) -> Result<Request, String> {
@@ -51,13 +56,6 @@ fn wants_newer_api(headers: &[u8]) -> bool {
     level.is_some_and(|level| level.is_none_or(|level| level > api::jetstream::API_LEVEL))
 }
 
-/// What a pull request is checked against, and the queue that it joins.
-pub(super) struct Admission<'a> {
-    pub(super) definition: &'a Definition,
-    pub(super) pulls: &'a mut Pulls,
-    pub(super) pinning: &'a mut Pinning,
-}
-
 /// A pull request as it arrived.
 #[derive(Clone, Copy)]
 pub(super) struct PullMessage<'a> {
@@ -67,55 +65,48 @@ pub(super) struct PullMessage<'a> {
     pub(super) holder: Holder,
 }
 
-impl PullMessage<'_> {
-    /// Parses the request, or refuses it.
-    pub(super) fn read(self, ctx: &mut Context<'_>, config: &ConsumerConfig) -> Option<Request> {
-        let request = if self.reply.is_empty() {
-            return None;
-        } else if !config.is_pull() {
-            Err("409 Consumer is push based".to_owned())
-        } else if wants_newer_api(self.headers) {
-            Err("412 Required Api Level".to_owned())
-        } else {
-            parse(self.body).map_err(|text| format!("400 Bad Request - {text}"))
-        };
-        request.inspect_err(|line| refuse(ctx, self.reply, line)).ok()
-    }
-}
-
-impl Admission<'_> {
-    /// Queues a request, or ends it and returns false. `deliverable` counts the messages that wait for a receiver.
-    pub(super) fn accept(
-        &mut self,
-        ctx: &mut Context<'_>,
-        message: PullMessage<'_>,
-        request: &Request,
-        now: Timestamp,
-        deliverable: impl FnOnce(&mut Context<'_>) -> u64,
-    ) -> bool {
-        let PullMessage { reply, headers, body, holder } = message;
-        // Only a JSON request can name a group, and the other forms need none.
-        let is_document = body.first() == Some(&b'{');
-        let checked = self.check_limits(request).and_then(|()| match is_document {
-            true => self.check_group(ctx, request),
-            false => Ok(()),
+impl Leader {
+    /// Queues a request, or ends it.
+    pub(super) fn pull(&mut self, ctx: &mut Context<'_>, message: PullMessage<'_>) {
+        self.with_ordered_output(ctx, |leader, ctx| {
+            if let Err(line) = leader.admit(ctx, message) {
+                send_status(ctx, message.reply.clone(), format!("NATS/1.0 {line}\r\n\r\n").into_bytes());
+            }
         });
-        if let Err(line) = checked {
-            refuse(ctx, reply, &line);
-            return false;
+    }
+
+    fn admit(&mut self, ctx: &mut Context<'_>, message: PullMessage<'_>) -> Result<(), Refusal> {
+        let PullMessage { reply, headers, body, holder } = message;
+        let (now, definition, pulls) = (ctx.now(), self.working.definition(), &mut self.receivers.pulls);
+        let Definition { config, settings, .. } = definition;
+        if !config.is_pull() {
+            return Err("409 Consumer is push based".into());
+        } else if wants_newer_api(headers) {
+            return Err("412 Required Api Level".into());
+        }
+        let request = parse(body).map_err(|text| format!("400 Bad Request - {text}"))?;
+        self.receivers.inactivity.touch(config, now);
+        check_limits(config, &request)?;
+        // Only a JSON request can name a group, and the other forms need none.
+        if body.first() == Some(&b'{') {
+            check_group(ctx, definition, &mut self.receivers.pinning, &request)?;
         }
         let expires = (request.expires.0 != 0).then(|| Timestamp(now.0.saturating_add(request.expires.0)));
-        if request.no_wait && self.ends_at_once(ctx, reply, expires, now, deliverable) {
-            return false;
-        }
-        if !self.has_room(ctx, now) {
-            // A client with heartbeats notices by itself. A status would make it retry at once.
-            if request.idle_heartbeat.0 == 0 {
-                refuse(ctx, reply, "409 Exceeded MaxWaiting");
+        if request.no_wait {
+            // While the count goes on, the request is queued. It ends if the search then finds nothing.
+            let pending = self.cursor.backlog.poll_pending(ctx, &settings.filter, self.working.state());
+            let pending = pending.map_or(u64::MAX, |own| own + self.working.redeliveries().len() as u64);
+            if pending == 0 && expires.is_none() {
+                return Err("404 No Messages".into());
+            } else if pending > 0 && !pulls.is_empty() && pulls.sweep(ctx) > 0 && pending < pulls.wanted() {
+                return Err("408 Requests Pending".into());
             }
-            return false;
         }
         let silence = request.idle_heartbeat.0;
+        if !has_room(ctx, config, pulls) {
+            // A client with heartbeats notices by itself. A status would make it retry at once.
+            return if silence == 0 { Err("409 Exceeded MaxWaiting".into()) } else { Ok(()) };
+        }
         let pull = Pull {
             // The subject shares its buffer with the whole message.
             reply: if headers.len() + body.len() > REQUEST_BYTES_KEPT {
@@ -138,96 +129,71 @@ impl Admission<'_> {
             min_ack_pending: request.min_ack_pending,
             priority: request.priority,
         };
-        self.pulls.add(pull, self.definition.settings.priority);
-        true
-    }
-
-    /// Checks a request against the consumer's limits. The error is a status line.
-    fn check_limits(&self, request: &Request) -> Result<(), String> {
-        let config = &self.definition.config;
-        if config.max_batch > 0 && request.batch > config.max_batch {
-            return Err(format!("409 Exceeded MaxRequestBatch of {}", config.max_batch));
-        }
-        if config.max_expires.0 > 0 && request.expires > config.max_expires {
-            return Err(format!("409 Exceeded MaxRequestExpires of {}", config.max_expires));
-        }
-        if config.max_bytes > 0 && request.max_bytes > config.max_bytes {
-            return Err(format!("409 Exceeded MaxRequestMaxBytes of {}", config.max_bytes));
-        }
+        pulls.add(pull, settings.priority);
+        self.working.is_ready = true;
+        self.account();
         Ok(())
-    }
-
-    /// Checks the priority group fields of a request. The error is a status line.
-    fn check_group(&mut self, ctx: &Context<'_>, request: &Request) -> Result<(), String> {
-        let policy = self.definition.settings.priority;
-        let bad = |text: &str| Err(format!("400 Bad Request - {text}"));
-        let conditions = request.min_pending != 0 || request.min_ack_pending != 0;
-        if conditions && policy != PriorityPolicy::Overflow {
-            return bad("Not a Overflow Priority consumer");
-        }
-        if !request.id.is_empty() && policy != PriorityPolicy::PinnedClient {
-            return bad("Not a Pinned Client Priority consumer");
-        }
-        if !(0..=PRIORITY_MAX).contains(&request.priority) {
-            return bad(&format!("Priority must be between 0 and {PRIORITY_MAX}"));
-        }
-        if policy == PriorityPolicy::None {
-            return Ok(());
-        }
-        if request.group.is_empty() {
-            return bad("Priority Group missing");
-        }
-        if !self.definition.config.priority_groups.contains(&request.group) {
-            return bad("Invalid Priority Group");
-        }
-        if request.id.len() > PIN_ID_MAX
-            || !request.id.is_empty() && !self.pinning.refresh(ctx, self.definition, &request.id)
-        {
-            return Err("423 Nats-Pin-Id mismatch".to_owned());
-        }
-        Ok(())
-    }
-
-    /// Whether another request may wait. Requests without a subscriber are dropped to make room.
-    fn has_room(&mut self, ctx: &mut Context<'_>, now: Timestamp) -> bool {
-        let configured =
-            usize::try_from(self.definition.config.max_waiting).unwrap_or(0).clamp(1, WAITING_MAX);
-        let scarce = self.pulls.len() >= PULLS_FREE && ctx.outside.limits().waiting_exceeded();
-        let waiting_max = if scarce { configured.min(PULLS_FREE) } else { configured };
-        if self.pulls.len() < waiting_max || self.pulls.make_room(ctx, now) < waiting_max {
-            return true;
-        }
-        if scarce {
-            ctx.outside.limits().server_usage.waiting.refused.fetch_add(1, Relaxed);
-        }
-        false
-    }
-
-    /// Ends a `no_wait` request at once if there is no message for it.
-    fn ends_at_once(
-        &mut self,
-        ctx: &mut Context<'_>,
-        reply: &Bytes,
-        expires: Option<Timestamp>,
-        now: Timestamp,
-        deliverable: impl FnOnce(&mut Context<'_>) -> u64,
-    ) -> bool {
-        let pending = deliverable(ctx);
-        if pending == 0 && expires.is_none() {
-            refuse(ctx, reply, "404 No Messages");
-            return true;
-        }
-        if pending > 0 && !self.pulls.is_empty() {
-            self.pulls.sweep(ctx, now);
-            if pending < self.pulls.wanted() {
-                refuse(ctx, reply, "408 Requests Pending");
-                return true;
-            }
-        }
-        false
     }
 }
 
-fn refuse(ctx: &mut Context<'_>, reply: &Bytes, line: &str) {
-    send_status(ctx, reply.clone(), format!("NATS/1.0 {line}\r\n\r\n").into_bytes());
+/// Checks a request against the consumer's limits. The error is a status line.
+fn check_limits(config: &ConsumerConfig, request: &Request) -> Result<(), String> {
+    if config.max_batch > 0 && request.batch > config.max_batch {
+        return Err(format!("409 Exceeded MaxRequestBatch of {}", config.max_batch));
+    }
+    if config.max_expires.0 > 0 && request.expires > config.max_expires {
+        return Err(format!("409 Exceeded MaxRequestExpires of {}", config.max_expires));
+    }
+    if config.max_bytes > 0 && request.max_bytes > config.max_bytes {
+        return Err(format!("409 Exceeded MaxRequestMaxBytes of {}", config.max_bytes));
+    }
+    Ok(())
+}
+
+/// Checks the priority group fields of a request. The error is a status line.
+fn check_group(
+    ctx: &Context<'_>,
+    consumer: &Definition,
+    pin: &mut Pinning,
+    request: &Request,
+) -> Result<(), String> {
+    let policy = consumer.settings.priority;
+    let bad = |text: &str| Err(format!("400 Bad Request - {text}"));
+    let conditions = request.min_pending != 0 || request.min_ack_pending != 0;
+    if conditions && policy != PriorityPolicy::Overflow {
+        return bad("Not a Overflow Priority consumer");
+    }
+    if !request.id.is_empty() && policy != PriorityPolicy::PinnedClient {
+        return bad("Not a Pinned Client Priority consumer");
+    }
+    if !(0..=PRIORITY_MAX).contains(&request.priority) {
+        return bad(&format!("Priority must be between 0 and {PRIORITY_MAX}"));
+    }
+    if policy == PriorityPolicy::None {
+        return Ok(());
+    }
+    if request.group.is_empty() {
+        return bad("Priority Group missing");
+    }
+    if !consumer.config.priority_groups.contains(&request.group) {
+        return bad("Invalid Priority Group");
+    }
+    if request.id.len() > PIN_ID_MAX || !request.id.is_empty() && !pin.refresh(ctx, consumer, &request.id) {
+        return Err("423 Nats-Pin-Id mismatch".to_owned());
+    }
+    Ok(())
+}
+
+/// Whether another request may wait. Requests without a subscriber are dropped to make room.
+fn has_room(ctx: &mut Context<'_>, config: &ConsumerConfig, pulls: &mut Pulls) -> bool {
+    let configured = usize::try_from(config.max_waiting).unwrap_or(0).clamp(1, WAITING_MAX);
+    let scarce = pulls.len() >= PULLS_FREE && ctx.outside.limits().waiting_exceeded();
+    let waiting_max = if scarce { configured.min(PULLS_FREE) } else { configured };
+    if pulls.len() < waiting_max || pulls.make_room(ctx) < waiting_max {
+        return true;
+    }
+    if scarce {
+        ctx.outside.limits().server_usage.waiting.refused.fetch_add(1, Relaxed);
+    }
+    false
 }

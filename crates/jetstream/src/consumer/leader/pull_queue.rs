@@ -78,7 +78,7 @@ pub(super) struct Pulls {
 }
 
 /// A status with the remaining batch and bytes of a request.
-pub(super) fn ended(line: &str, Pull { batch, bytes, .. }: &Pull) -> Bytes {
+fn ended(line: &str, Pull { batch, bytes, .. }: &Pull) -> Bytes {
     format!("NATS/1.0 {line}\r\nNats-Pending-Messages: {batch}\r\nNats-Pending-Bytes: {bytes}\r\n\r\n").into()
 }
 
@@ -96,12 +96,8 @@ impl Pulls {
         self.reply_bytes
     }
 
-    pub(super) fn replies(&self) -> impl Iterator<Item = &Bytes> {
-        self.waiting.iter().map(|pull| &pull.reply)
-    }
-
-    pub(super) fn holders(&self) -> impl Iterator<Item = Holder> {
-        self.waiting.iter().map(|pull| pull.holder)
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Pull> {
+        self.waiting.iter()
     }
 
     pub(super) fn drain(&mut self) -> impl Iterator<Item = Pull> + use<> {
@@ -135,17 +131,10 @@ impl Pulls {
         self.waiting.iter().map(|pull| pull.batch.max(0) as u64).fold(0, u64::saturating_add)
     }
 
-    fn earlier(&mut self, time: Option<Timestamp>) {
-        if let Some(time) = time {
-            self.timeout = Some(self.timeout.map_or(time, |first| first.min(time)));
-        }
-    }
-
     pub(super) fn add(&mut self, pull: Pull, policy: PriorityPolicy) {
         self.no_wait += usize::from(pull.no_wait);
         self.reply_bytes += pull.reply_bytes();
-        self.earlier(pull.expires);
-        self.earlier(pull.heartbeat_at);
+        self.timeout = self.timeout.into_iter().chain(pull.first_timeout()).min();
         self.insert(pull, policy);
     }
 
@@ -166,71 +155,65 @@ impl Pulls {
         Some(pull)
     }
 
-    /// Ends the requests that have expired or have no subscriber. Returns the number that are left.
-    pub(super) fn sweep(&mut self, ctx: &mut Context<'_>, now: Timestamp) -> usize {
-        self.end_expired(ctx, now, false)
-    }
-
-    /// Like `sweep`. With `is_idle`, it also ends `no_wait` requests.
-    fn end_expired(&mut self, ctx: &mut Context<'_>, now: Timestamp, is_idle: bool) -> usize {
+    /// Removes the requests that `has_ended` ends.
+    fn remove_if(&mut self, mut has_ended: impl FnMut(&mut Pull) -> bool) {
         let mut index = 0;
         while let Some(pull) = self.waiting.get_mut(index) {
-            let over = pull.expires.is_some_and(|expires| now >= expires);
-            let unserved = !over && is_idle && pull.ends_when_idle();
-            if !over && !unserved && pull.has_interest(ctx) {
+            if has_ended(pull) {
+                self.take(index);
+            } else {
                 index += 1;
-                continue;
-            }
-            let Some(pull) = self.take(index) else { break };
-            if over {
-                self.active_at = now;
-                send_status(ctx, pull.reply.clone(), ended("408 Request Timeout", &pull));
-            } else if unserved {
-                send_status(ctx, pull.reply, NO_MESSAGES);
             }
         }
+    }
+
+    /// Ends the requests that have expired or have no subscriber. Returns the number that are left.
+    pub(super) fn sweep(&mut self, ctx: &mut Context<'_>) -> usize {
+        let (now, mut active_at) = (ctx.now(), self.active_at);
+        self.remove_if(|pull| {
+            if pull.is_expired(now) {
+                pull.end(ctx, "408 Request Timeout");
+                active_at = now;
+            }
+            pull.is_expired(now) || !pull.has_interest(ctx)
+        });
+        self.active_at = active_at;
         self.waiting.len()
     }
 
     /// Like `sweep`, but rate-limited for a long queue, where a sweep for each refused request would take
     /// quadratic time.
-    pub(super) fn make_room(&mut self, ctx: &mut Context<'_>, now: Timestamp) -> usize {
-        let lately = self.swept.is_some_and(|swept| swept.saturating_add(SWEEP_PAUSE) > now);
+    pub(super) fn make_room(&mut self, ctx: &mut Context<'_>) -> usize {
+        let lately = self.swept.is_some_and(|swept| swept.saturating_add(SWEEP_PAUSE) > ctx.now());
         if lately && self.waiting.len() > SWEPT_ALWAYS {
             return self.waiting.len();
         }
-        self.swept = Some(now);
-        self.sweep(ctx, now)
+        self.swept = Some(ctx.now());
+        self.sweep(ctx)
     }
 
     /// Sends heartbeats and ends expired requests.
     pub(super) fn handle_timeout(&mut self, ctx: &mut Context<'_>, now: Timestamp, last: Position) {
         // The timeout may belong to a request that has been served since.
-        let is_due = self.waiting.iter().any(|pull| pull.is_due(now));
-        self.end_expired(ctx, now, is_due);
-        self.timeout = None;
-        for index in 0..self.waiting.len() {
-            let pull = &mut self.waiting[index];
-            if pull.heartbeat_at.is_some_and(|due| due <= now) {
-                pull.heartbeat_at = Some(Timestamp(now.0.saturating_add(pull.heartbeat)));
-                send_status(ctx, pull.reply.clone(), heartbeat(last, None));
-            }
-            let (expires, heartbeat_at) = (pull.expires, pull.heartbeat_at);
-            self.earlier(expires);
-            self.earlier(heartbeat_at);
+        let is_due = self.iter().filter_map(Pull::first_timeout).any(|due| due <= now);
+        self.sweep(ctx);
+        if is_due {
+            self.end_no_wait(ctx);
         }
+        for pull in self.waiting.iter_mut().filter(|pull| pull.heartbeat_at.is_some_and(|due| due <= now)) {
+            pull.heartbeat_at = Some(Timestamp(now.0.saturating_add(pull.heartbeat)));
+            send_status(ctx, pull.reply.clone(), heartbeat(last, None));
+        }
+        self.timeout = self.iter().filter_map(Pull::first_timeout).min();
     }
 
-    /// Ends the `no_wait` requests, because there is nothing to deliver.
+    /// Ends the `no_wait` requests, because there is nothing to deliver. One with an expiry waits for its first message.
     pub(super) fn end_no_wait(&mut self, ctx: &mut Context<'_>) {
-        let mut index = 0;
-        while self.no_wait > 0 && index < self.waiting.len() {
-            if !self.waiting[index].ends_when_idle() {
-                index += 1;
-                continue;
-            }
-            let Some(pull) = self.take(index) else { break };
-            send_status(ctx, pull.reply, NO_MESSAGES);
+        if self.no_wait > 0 {
+            self.remove_if(|pull| {
+                let ends = pull.no_wait && (pull.expires.is_none() || pull.delivered > 0);
+                ends.then(|| send_status(ctx, pull.reply.clone(), NO_MESSAGES)).is_some()
+            });
         }
     }
 
@@ -244,7 +227,7 @@ impl Pulls {
     ) -> Result<usize, Idle> {
         let (mut index, mut idle) = (0, Idle::Empty);
         while let Some(pull) = self.waiting.get_mut(index) {
-            let status = if pull.expires.is_some_and(|expires| choice.now >= expires) {
+            let status = if pull.is_expired(choice.now) {
                 Some("408 Request Timeout")
             } else if pull.seen != choice.turn && !pull.has_interest(ctx) {
                 None
@@ -274,7 +257,7 @@ impl Pulls {
             };
             let pull = self.take(index).ok_or(idle)?;
             if let Some(line) = status {
-                send_status(ctx, pull.reply.clone(), ended(line, &pull));
+                pull.end(ctx, line);
             }
         }
         Err(idle)
@@ -333,15 +316,17 @@ impl Pull {
         self.reply.len() + self.requester.as_ref().map_or(0, |requester| requester.bytes())
     }
 
-    /// Whether its expiry or a heartbeat is due.
-    fn is_due(&self, now: Timestamp) -> bool {
-        self.expires.is_some_and(|due| due <= now) || self.heartbeat_at.is_some_and(|due| due <= now)
+    /// When its expiry or a heartbeat is due.
+    fn first_timeout(&self) -> Option<Timestamp> {
+        self.expires.into_iter().chain(self.heartbeat_at).min()
     }
 
-    /// Whether it ends when there is nothing to deliver. A `no_wait` request with an expiry waits for its
-    /// first message.
-    fn ends_when_idle(&self) -> bool {
-        self.no_wait && (self.expires.is_none() || self.delivered > 0)
+    fn is_expired(&self, now: Timestamp) -> bool {
+        self.expires.is_some_and(|due| due <= now)
+    }
+
+    pub(super) fn end(&self, ctx: &mut Context<'_>, line: &str) {
+        send_status(ctx, self.reply.clone(), ended(line, self));
     }
 
     fn eligibility(&self, choice: &Choice, pinned: Option<&str>) -> Eligibility {

@@ -40,7 +40,7 @@ pub(super) struct PushTimers {
 
 impl Push {
     /// Begins to watch the deliver subject. `None` for a pull consumer.
-    pub(super) fn start(ctx: &mut Context<'_>, config: &ConsumerConfig, now: Timestamp) -> Option<Box<Self>> {
+    pub(super) fn start(ctx: &mut Context<'_>, config: &ConsumerConfig) -> Option<Box<Self>> {
         if config.is_pull() {
             return None;
         }
@@ -51,7 +51,7 @@ impl Push {
             active: has_subscriber(ctx, config),
             is_dismissed: false,
             seen: 0,
-            heartbeat_at: next_heartbeat(config, now),
+            heartbeat_at: next_heartbeat(config, ctx.now()),
             flow: config.flow_control.then(FlowControl::default),
         }))
     }
@@ -144,14 +144,13 @@ impl Push {
     pub(super) fn handle_timeout(
         &mut self,
         ctx: &mut Context<'_>,
-        config: &ConsumerConfig,
+        consumer: &Definition,
         last: Position,
-        now: Timestamp,
     ) -> bool {
-        if self.heartbeat_at.is_none_or(|due| due > now) {
+        if self.heartbeat_at.is_none_or(|due| due > ctx.now()) {
             return false;
         }
-        self.heartbeat_at = next_heartbeat(config, now);
+        self.heartbeat_at = next_heartbeat(&consumer.config, ctx.now());
         if self.active && self.is_dismissed {
             send_status(ctx, self.subject.clone(), LEADERSHIP_CHANGE);
         } else if self.active {

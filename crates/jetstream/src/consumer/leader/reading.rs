@@ -63,21 +63,18 @@ impl Round<'_> {
             Some(own) => Ok(Some([own.message.subject.clone(), own.message.headers.clone(), Bytes::new()])),
             None => self.reader.read(ctx.store, ctx.effects, Priority::Foreground, read),
         };
-        // A wrong fairness key only costs a turn.
         let source = match source {
-            Err(error) if !matches!(error, Error::Cold(_)) && !settings.limits_keys() => {
-                Ok(Some(Default::default()))
-            }
-            source => source,
-        };
-        let source = source.map_err(|error| {
+            Ok(source) => source,
+            Err(Error::Cold(_)) => return Err(Rest::Waiting),
+            // A wrong fairness key only costs a turn.
+            Err(_) if !settings.limits_keys() => Some(Default::default()),
             // A guess at an ordering key could break the order, so the consumer waits for the repair.
-            if !matches!(error, Error::Cold(_)) {
+            Err(error) => {
                 ctx.effects.push(Effect::Damaged(error.damage()));
                 self.pace.delay(self.now.saturating_add(READ_AGAIN));
+                return Err(Rest::Waiting);
             }
-            Rest::Waiting
-        })?;
+        };
         self.working
             .add_unread(job, source.as_ref().map(|[subject, headers, _]| Source { subject, headers }));
         let bytes = source.map_or(0, |[_, headers, payload]| headers.len() + payload.len());

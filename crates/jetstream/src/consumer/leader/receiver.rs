@@ -28,6 +28,8 @@ pub(super) enum Idle {
     Later,
     /// The receivers have not read earlier deliveries yet.
     Congested,
+    /// The memory budget allows no first delivery. No event announces the end of that.
+    NoMemory,
 }
 
 /// What is left after a fair consumer has read the keys of one round.

@@ -9,8 +9,7 @@ use store::Timestamp;
 use super::handover::{Clients, HandoverWriter};
 use super::inactivity::Inactivity;
 use super::priority::Pinning;
-use super::pull::Admission;
-use super::pull_queue::{Choice, Pulls, ended};
+use super::pull_queue::{Choice, Pulls};
 use super::push::Push;
 use super::receiver::{Idle, Receiver};
 use super::wire::{send_status, with_header};
@@ -22,10 +21,10 @@ use crate::consumer::state::report::Report;
 
 #[derive(Debug)]
 pub(super) struct Receivers {
-    pulls: Pulls,
-    pinning: Pinning,
-    push: Option<Box<Push>>,
-    inactivity: Inactivity,
+    pub(super) pulls: Pulls,
+    pub(super) pinning: Pinning,
+    pub(super) push: Option<Box<Push>>,
+    pub(super) inactivity: Inactivity,
     /// Counts the rounds of deliveries, so that each receiver is checked once per round.
     turn: u64,
 }
@@ -36,18 +35,10 @@ impl Receivers {
         Self { pulls, pinning, push: None, inactivity: Inactivity::new(now), turn: 0 }
     }
 
-    pub(super) fn pulls(&self) -> &Pulls {
-        &self.pulls
-    }
-
-    pub(super) fn push(&mut self) -> Option<&mut Push> {
-        self.push.as_deref_mut()
-    }
-
     /// Watches the configured deliver subject instead of any earlier one.
-    pub(super) fn start_push(&mut self, ctx: &mut Context<'_>, config: &ConsumerConfig, now: Timestamp) {
+    pub(super) fn start_push(&mut self, ctx: &mut Context<'_>, config: &ConsumerConfig) {
         self.push.iter().for_each(|push| push.stop(ctx));
-        self.push = Push::start(ctx, config, now);
+        self.push = Push::start(ctx, config);
     }
 
     /// Whether a client waits for messages.
@@ -60,35 +51,8 @@ impl Receivers {
         self.push.as_deref().map_or(!self.pulls.is_empty(), Push::is_open)
     }
 
-    pub(super) fn is_abandoned(&self) -> bool {
-        self.inactivity.has_expired
-    }
-
-    /// Records activity of a client.
-    pub(super) fn touch(&mut self, config: &ConsumerConfig, now: Timestamp) {
-        self.inactivity.touch(config, now);
-    }
-
-    pub(super) fn restart_inactivity(
-        &mut self,
-        ctx: &mut Context<'_>,
-        config: &ConsumerConfig,
-        now: Timestamp,
-    ) {
-        self.inactivity.arm(ctx, config, self.push.as_deref().is_some_and(Push::is_bound), now);
-    }
-
-    pub(super) fn admission<'a>(&'a mut self, definition: &'a Definition) -> Admission<'a> {
-        Admission { definition, pulls: &mut self.pulls, pinning: &mut self.pinning }
-    }
-
-    /// Returns true if the next delivery pins a client.
-    pub(super) fn unpin(&mut self, ctx: &mut Context<'_>, definition: &Definition) -> bool {
-        let is_pinning = definition.settings.priority == PriorityPolicy::PinnedClient;
-        if is_pinning {
-            self.pinning.remove(ctx, definition, "admin");
-        }
-        is_pinning
+    pub(super) fn restart_inactivity(&mut self, ctx: &mut Context<'_>, config: &ConsumerConfig) {
+        self.inactivity.arm(ctx, config, self.push.as_deref().is_some_and(Push::is_bound), ctx.now());
     }
 
     pub(super) fn begin_turn(&mut self) -> u64 {
@@ -110,10 +74,7 @@ impl Receivers {
         let pinned = self.pinning.get().map(|pin| &*pin.id);
         let index = self.pulls.choose(ctx, choice, pinned)?;
         if choice.policy == PriorityPolicy::PinnedClient {
-            let id = match pinned {
-                Some(id) => id.to_owned(),
-                None => self.pinning.assign(ctx, definition, choice.now),
-            };
+            let id = pinned.map(str::to_owned).unwrap_or_else(|| self.pinning.assign(ctx, definition));
             *headers = with_header(headers, "Nats-Pin-Id", &id);
             self.pulls.pin(index, &id);
         }
@@ -145,15 +106,15 @@ impl Receivers {
         definition: &Definition,
         state: &State,
         searched: u64,
-        now: Timestamp,
     ) -> bool {
+        let now = ctx.now();
         let is_unpinned = self.pinning.get().is_some_and(|pin| pin.until <= now);
         if is_unpinned {
             self.pinning.remove(ctx, definition, "timeout");
         }
         let last = Position { consumer: state.delivered.consumer, stream: searched };
         if let Some(push) = &mut self.push
-            && push.handle_timeout(ctx, &definition.config, last, now)
+            && push.handle_timeout(ctx, definition, last)
             && !state.pending.is_empty()
         {
             push.request_acks(ctx, definition);
@@ -162,14 +123,14 @@ impl Receivers {
             self.pulls.handle_timeout(ctx, now, last);
         }
         if self.inactivity.due.is_some_and(|due| due <= now) {
-            self.inactivity.handle_timeout(ctx, definition, state, &mut self.pulls, now);
+            self.inactivity.handle_timeout(ctx, definition, state, &mut self.pulls);
         }
         is_unpinned
     }
 
     pub(super) fn describe(&mut self, ctx: &mut Context<'_>, info: &mut ConsumerInfo) {
         info.push_bound = self.push.as_deref().is_some_and(Push::is_bound);
-        info.num_waiting = self.pulls.sweep(ctx, ctx.now()) as i64;
+        info.num_waiting = self.pulls.sweep(ctx) as i64;
         if let (Some(group), Some(pin)) = (info.priority_groups.first_mut(), self.pinning.get()) {
             (group.pinned_client_id, group.pinned_ts) = (pin.id.to_string(), api_time(pin.since));
         }
@@ -197,12 +158,6 @@ impl Receivers {
             own.import(&carried);
         }
         self.pulls.prepend(clients.pulls, policy);
-    }
-
-    pub(super) fn shut_down(&mut self, ctx: &mut Context<'_>) {
-        for pull in self.pulls.drain() {
-            send_status(ctx, pull.reply.clone(), ended("409 Server Shutdown", &pull));
-        }
     }
 
     /// Ends all requests. Those in `served` have left the queue, but their messages still wait for a commit.

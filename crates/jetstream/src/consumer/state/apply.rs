@@ -6,11 +6,10 @@ use store::Timestamp;
 use store::stream::StreamStore;
 
 use super::command::{Operation, Operations};
-use super::exhausted::ACKED_AND_KEPT;
 use super::format::FormatError;
 use super::job::{Await, Event};
 use super::passed::Passed;
-use super::progress::{Cause, Holder, State};
+use super::progress::{Cause, Pending, State};
 use super::replays::is_alias;
 use super::report::Report;
 
@@ -23,8 +22,6 @@ pub struct Applied {
     pub given_up: Vec<u64>,
     /// Messages that have reached `max_deliver` and get no dead letter.
     pub exhausted: Vec<u64>,
-    /// How many of `exhausted` are in fact acknowledged, and only kept for another consumer.
-    pub(crate) acked_and_kept: usize,
     /// How many of `acked` are done because their dead letter is stored.
     pub dead_lettered: u64,
     /// The command has given the consumer the key for its dead letters.
@@ -102,16 +99,13 @@ impl<'a> Transition<'a> {
                 return self.finish(sequence, &Event::DeadLetter);
             }
             Operation::Redelivered { sequence, position, deliveries } => {
-                (sequence, Event::Redeliver { position, at, count: deliveries, holder: Holder::UNKNOWN })
+                (sequence, Event::Redeliver(Pending::new(position, at, deliveries)))
             }
-            Operation::Postponed { sequence, at } => (sequence, Event::Postpone { at }),
-            Operation::Naked { sequence, at } => (sequence, Event::Nak { at }),
+            Operation::Postponed { sequence, at } => (sequence, Event::Postpone(at)),
+            Operation::Naked { sequence, at } => (sequence, Event::Nak(at)),
             Operation::Parked { sequence } => (sequence, Event::Park { is_stored: self.is_stored(sequence) }),
             Operation::Unparked { sequence } => (sequence, Event::Unpark),
             Operation::Exhausted { sequence } => {
-                let is_acked =
-                    self.state.pending.get(&sequence).is_some_and(|own| own.count == ACKED_AND_KEPT);
-                self.applied.acked_and_kept += usize::from(is_acked);
                 self.applied.exhausted.push(sequence);
                 (sequence, Event::Exhaust)
             }
@@ -135,10 +129,8 @@ impl<'a> Transition<'a> {
     fn deliver(&mut self, sequences: RangeInclusive<u64>, position: u64, at: Timestamp) {
         let (first, last) = (*sequences.start(), *sequences.end());
         if self.unacknowledged {
-            self.state.apply(
-                last,
-                &Event::Deliver { position: position + (last - first), at, awaits: Await::Apply },
-            );
+            self.state
+                .apply(last, &Event::Deliver(Pending::new(position + (last - first), at, 1), Await::Apply));
             return self.finish_delivered(sequences);
         }
         let stored = self.store.state();
@@ -147,8 +139,8 @@ impl<'a> Transition<'a> {
         for (sequence, position) in sequences.zip(position..) {
             // A message that was removed since its delivery needs no acknowledgement.
             let is_stored = all_stored || self.is_stored(sequence);
-            let awaits = if is_stored { Await::Ack(Holder::UNKNOWN) } else { Await::Nothing };
-            self.state.apply(sequence, &Event::Deliver { position, at, awaits });
+            let awaits = if is_stored { Await::Ack } else { Await::Nothing };
+            self.state.apply(sequence, &Event::Deliver(Pending::new(position, at, 1), awaits));
         }
     }
 

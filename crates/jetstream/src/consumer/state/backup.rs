@@ -243,7 +243,6 @@ impl DeadLetterLog {
 mod tests {
     use super::*;
     use crate::consumer::state::job::Await;
-    use crate::consumer::state::progress::Holder;
 
     fn config() -> ConsumerConfig {
         ConsumerConfig {
@@ -314,10 +313,7 @@ mod tests {
     fn with_very_many_parked_messages_only_the_extension_passes_them() {
         let (mut consumer, last) = (consumer(), 200_000);
         (21..last).for_each(|sequence| _ = consumer.apply(sequence, &Event::Park { is_stored: true }));
-        consumer.apply(
-            500,
-            &Event::Deliver { position: 10, at: Timestamp(7), awaits: Await::Ack(Holder::UNKNOWN) },
-        );
+        consumer.apply(500, &Event::Deliver(Pending::new(10, Timestamp(7), 1), Await::Ack));
         let mut state = document(&config(), &consumer, consumer.floor(), last).state.unwrap();
         assert!(serde_json::to_vec(&state).unwrap().len() < 50_000);
         consumer.applied = last - 1;

@@ -1,6 +1,6 @@
 //! The encoding of a consumer in checkpoints and Raft snapshots.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::jetstream::consumer::ConsumerConfig;
@@ -10,7 +10,6 @@ use store::Timestamp;
 
 use super::command::{put_cause, read_cause};
 use super::definition::Definition;
-use super::exhausted::Exhausted;
 use super::format::{Format, FormatError};
 use super::passed::Passed;
 use super::progress::{DeadLetterLog, Holder, InitialValues, PARKED_LISTED_MAX, Pending, Position, State};
@@ -98,16 +97,11 @@ impl State {
         exhausted.values().for_each(|count| out.put_varint(u64::from(*count)));
         put_ascending(out, parked.len(), parked.iter());
         put_ascending(out, unapplied.len(), unapplied.iter().copied());
-        match initial {
-            Some(initial) => {
-                out.put_varint(initial.up_to);
-                if self.passed.is_some() {
-                    initial.sequences.encode_runs(out);
-                } else {
-                    put_ascending(out, initial.sequences.len(), initial.sequences.iter());
-                }
-            }
-            None => out.put_varint(0),
+        out.put_varint(initial.map_or(0, |own| own.up_to));
+        match initial.map(|own| &own.sequences) {
+            Some(sequences) if self.passed.is_some() => sequences.encode_runs(out),
+            Some(sequences) => put_ascending(out, sequences.len(), sequences.iter()),
+            None => {}
         }
         if let Some(dead_letters) = dead_letters
             && self.version() >= VERSION_DEAD_LETTERS
@@ -132,49 +126,29 @@ impl State {
     fn decode(reader: &mut Reader<'_>, version: u8, passed: Option<Box<Passed>>) -> Option<Self> {
         let delivered = Position { consumer: reader.varint().ok()?, stream: reader.varint().ok()? };
         let (applied, generation) = (reader.varint().ok()?, reader.varint().ok()?);
-        let mut pending = BTreeMap::new();
+        let mut state = Self { delivered, applied, generation, passed, ..Self::default() };
         let (mut last_position, mut last_at) = (0u64, 0i64);
         for sequence in ascending::<Vec<_>>(reader)? {
             last_position = last_position.wrapping_add(reader.signed().ok()? as u64);
             last_at = last_at.wrapping_add(reader.signed().ok()?);
             let count = reader.varint_u32().ok()?;
-            pending.insert(sequence, Pending::new(last_position, Timestamp(last_at), count));
+            state.pending.insert(sequence, Pending::new(last_position, Timestamp(last_at), count));
         }
-        let mut exhausted = Exhausted::default();
+        state.redelivered = state.pending.values().filter(|pending| pending.count > 1).count() as u64;
         for sequence in ascending::<Vec<_>>(reader)? {
-            exhausted.insert(sequence, reader.varint_u32().ok()?);
+            state.exhausted.insert(sequence, reader.varint_u32().ok()?);
         }
-        let parked = ascending(reader)?;
-        let unapplied: BTreeSet<u64> = ascending(reader)?;
-        let initial = match reader.varint().ok()? {
-            0 => None,
-            up_to if passed.is_some() => {
-                Some(Box::new(InitialValues { sequences: Sequences::decode_runs(reader)?, up_to }))
-            }
-            up_to => Some(Box::new(InitialValues {
-                sequences: ascending::<Sequences>(reader)?.compacted(),
-                up_to,
-            })),
-        };
-        let dead_letters = if version >= VERSION_DEAD_LETTERS {
-            Some(Box::new(dead_letters(reader, version)?))
-        } else {
-            None
-        };
-        let redelivered = pending.values().filter(|pending| pending.count > 1).count() as u64;
-        let state = Self {
-            delivered,
-            pending,
-            redelivered,
-            exhausted,
-            parked,
-            unapplied,
-            applied,
-            initial,
-            dead_letters,
-            passed,
-            generation,
-        };
+        (state.parked, state.unapplied) = (ascending(reader)?, ascending(reader)?);
+        if let up_to @ 1.. = reader.varint().ok()? {
+            let sequences = match state.passed {
+                Some(_) => Sequences::decode_runs(reader)?,
+                None => ascending::<Sequences>(reader)?.compacted(),
+            };
+            state.initial = Some(Box::new(InitialValues { sequences, up_to }));
+        }
+        if version >= VERSION_DEAD_LETTERS {
+            state.dead_letters = Some(Box::new(dead_letters(reader, version)?));
+        }
         reader.is_empty().then_some(state)
     }
 

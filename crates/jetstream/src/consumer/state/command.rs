@@ -84,7 +84,7 @@ pub(crate) struct Batch {
     /// The newest operation, which the next message may extend.
     open: Option<Operation>,
     /// The command needs `VERSION_DEAD_LETTERS`.
-    dead_letters: bool,
+    pub(crate) dead_letters: bool,
 }
 
 impl Batch {
@@ -117,10 +117,6 @@ impl Batch {
         put_cause(&mut self.bytes, cause);
     }
 
-    pub(crate) fn has_dead_letters(&self) -> bool {
-        self.dead_letters
-    }
-
     /// Whether there is nothing to propose.
     pub(crate) fn is_empty(&self) -> bool {
         self.open.is_none() && self.bytes.is_empty()
@@ -143,13 +139,6 @@ impl Batch {
         if self.bytes.capacity() > CAPACITY_KEPT {
             self.bytes = BytesMut::new();
         }
-    }
-
-    /// Drops the operations.
-    pub(crate) fn forget_operations(&mut self) {
-        self.open = None;
-        self.dead_letters = false;
-        self.bytes.clear();
     }
 
     fn close(&mut self) {

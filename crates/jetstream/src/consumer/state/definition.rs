@@ -9,7 +9,7 @@ use api::jetstream::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use store::Timestamp;
 
 use super::progress::Position;
-use super::settings::{Settings, keeps_messages, nanos, timestamp_of};
+use super::settings::{Settings, keeps_messages, timestamp_of};
 use crate::consumer::context::Context;
 
 #[derive(Debug)]
@@ -48,8 +48,7 @@ impl Definition {
 
     /// The time left of the pause.
     pub(crate) fn pause_remaining(&self, now: Timestamp) -> Option<Duration> {
-        let until = self.pause_end();
-        (until > now).then(|| nanos(until.0 - now.0))
+        Some(self.pause_end().saturating_since(now)).filter(|left| !left.is_zero())
     }
 
     /// Validates a reset to `sequence`, and returns the start. Zero stands for the message after the ack
@@ -79,6 +78,11 @@ impl Definition {
                 Err(refused("not allowed"))
             }
         }
+    }
+
+    /// Of several groups only the first one is ever used.
+    pub(crate) fn priority_group(&self) -> String {
+        self.config.priority_groups.first().cloned().unwrap_or_default()
     }
 
     /// Whether a request to unpin names a group of this consumer.

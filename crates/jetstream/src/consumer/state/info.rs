@@ -22,10 +22,8 @@ pub(crate) fn describe(
     let now = ctx.now();
     let paused = definition.pause_remaining(now);
     let [delivered, ack_floor] = report.describe(state);
-    // Of several groups only the first one is ever used.
-    let group = config.priority_groups.first().filter(|_| settings.priority != PriorityPolicy::None);
-    let group =
-        group.map(|group| PriorityGroupState { group: group.clone(), ..PriorityGroupState::default() });
+    let group = (settings.priority != PriorityPolicy::None && !config.priority_groups.is_empty())
+        .then(|| PriorityGroupState { group: definition.priority_group(), ..PriorityGroupState::default() });
     // Most parked messages of a fair consumer wait for a worker. Only its leader knows those that wait for their key.
     let held_back = if settings.limits_keys() && !settings.is_fair() { state.parked.len() } else { 0 };
     ConsumerInfo {

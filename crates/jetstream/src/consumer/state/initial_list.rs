@@ -18,7 +18,8 @@ const RUN_BYTES: u64 = 4;
 /// The size of a compacted list in bytes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Size {
-    memory: u64,
+    /// The charge if only the leader has the list.
+    pub(crate) memory: u64,
     /// At most, in a checkpoint.
     encoded: u64,
 }
@@ -46,24 +47,10 @@ impl Size {
     fn listed(memory: u64, members: u64, chunks: u64) -> Self {
         Self { memory, encoded: members + members.min(chunks * 512) + chunks * 16 }
     }
-}
 
-/// The state that holds a consumer's initial values.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum InitialList {
-    /// The committed state, and so the leader's copy, checkpoints and snapshots too.
-    Committed,
-    /// Only the leader's copy.
-    Leader,
-}
-
-impl InitialList {
-    /// The charge on each replica that has the list.
-    pub(crate) fn bytes(self, size: Size) -> u64 {
-        match self {
-            Self::Committed => 2 * size.memory + ENCODED_COPIES * size.encoded,
-            Self::Leader => size.memory,
-        }
+    /// The charge on each replica if the committed state has the list, and so the leader's copy, checkpoints and snapshots.
+    pub(crate) fn committed(self) -> u64 {
+        2 * self.memory + ENCODED_COPIES * self.encoded
     }
 }
 

@@ -53,14 +53,14 @@ impl JobState {
 /// What a delivered message waits for before the stream may remove it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Await {
-    Ack(Holder),
+    Ack,
     /// The message has been removed already.
     Nothing,
     /// The commit of its delivery, with ack policy `none`.
     Apply,
 }
 
-/// What happens to a job. `position` is a consumer sequence, and `at` begins an ack wait.
+/// What happens to a job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Event {
     /// `is_stored` is false if the message has been removed since.
@@ -68,23 +68,13 @@ pub(crate) enum Event {
         is_stored: bool,
     },
     Unpark,
-    Deliver {
-        position: u64,
-        at: Timestamp,
-        awaits: Await,
-    },
-    Redeliver {
-        position: u64,
-        at: Timestamp,
-        count: u32,
-        holder: Holder,
-    },
-    Postpone {
-        at: Timestamp,
-    },
-    Nak {
-        at: Timestamp,
-    },
+    Deliver(Pending, Await),
+    /// The job keeps the position of its first delivery.
+    Redeliver(Pending),
+    /// Its ack wait begins again at this time.
+    Postpone(Timestamp),
+    /// Like `Postpone`, for an attempt that has failed.
+    Nak(Timestamp),
     /// Its ack wait or delay has ended, or its worker has left. The log does not record that.
     PassTo(Holder),
     GiveUp(Cause),
@@ -129,15 +119,13 @@ impl State {
                 (is_stored && self.parked.insert(job)).then_some((Absent, Parked))?
             }
             Event::Unpark => self.parked.remove(job).then_some((Parked, Absent))?,
-            Event::Deliver { position, at, awaits } => self.deliver(job, position, at, awaits)?,
-            Event::Redeliver { position, at, count, holder } => {
+            Event::Deliver(pending, awaits) => self.deliver(job, pending, awaits)?,
+            Event::Redeliver(Pending { position, at, count, holder }) => {
                 self.delivered.consumer = self.delivered.consumer.max(position);
                 self.edit_pending(job, |own| Pending { at, holder, count: own.count.max(count), ..own })?
             }
-            Event::Postpone { at } => self.edit_pending(job, |own| Pending { at, ..own })?,
-            Event::Nak { at } => {
-                self.edit_pending(job, |own| Pending { at, holder: Holder::RETRY, ..own })?
-            }
+            Event::Postpone(at) => self.edit_pending(job, |own| Pending { at, ..own })?,
+            Event::Nak(at) => self.edit_pending(job, |own| Pending { at, holder: Holder::RETRY, ..own })?,
             Event::PassTo(holder) => self.edit_pending(job, |own| Pending { holder, ..own })?,
             Event::GiveUp(ref cause) => {
                 let from = Some(self.state_of(job)).filter(|own| own.is_pending() && *own != GivenUp)?;
@@ -187,14 +175,8 @@ impl State {
     }
 
     #[inline]
-    fn deliver(
-        &mut self,
-        job: u64,
-        position: u64,
-        at: Timestamp,
-        awaits: Await,
-    ) -> Option<(JobState, JobState)> {
-        self.delivered.consumer = self.delivered.consumer.max(position);
+    fn deliver(&mut self, job: u64, pending: Pending, awaits: Await) -> Option<(JobState, JobState)> {
+        self.delivered.consumer = self.delivered.consumer.max(pending.position);
         let from = match job > self.delivered.stream && !is_alias(job) {
             true => JobState::Absent,
             false => self.parked.remove(job).then_some(JobState::Parked)?,
@@ -207,9 +189,11 @@ impl State {
             self.pass(job);
             self.passed.iter_mut().for_each(|passed| passed.note_delivery(job, &self.parked));
         }
-        let Await::Ack(holder) = awaits else { return Some((from, JobState::Absent)) };
-        self.pending.insert(job, Pending { position, at, count: 1, holder });
-        Some((from, JobState::of(holder)))
+        if awaits == Await::Nothing {
+            return Some((from, JobState::Absent));
+        }
+        self.pending.insert(job, pending);
+        Some((from, JobState::of(pending.holder)))
     }
 
     fn edit_pending(

@@ -83,10 +83,7 @@ pub(crate) enum Cause {
 
 /// Makes a client's reason fit for a header value.
 pub(crate) fn clean(reason: &str) -> Box<str> {
-    let mut end = reason.len().min(REASON_BYTES_MAX);
-    while !reason.is_char_boundary(end) {
-        end -= 1;
-    }
+    let end = reason.floor_char_boundary(REASON_BYTES_MAX);
     let printable = |letter: char| if letter.is_control() { ' ' } else { letter };
     reason[..end].chars().map(printable).collect::<String>().trim().into()
 }
@@ -380,10 +377,7 @@ mod tests {
     fn delivered(sequences: &[u64]) -> State {
         let mut state = State::starting_at(1, None);
         for (index, sequence) in sequences.iter().enumerate() {
-            state.apply(
-                *sequence,
-                &Event::Deliver { position: index as u64 + 1, at: AT, awaits: Await::Ack(Holder::UNKNOWN) },
-            );
+            state.apply(*sequence, &Event::Deliver(Pending::new(index as u64 + 1, AT, 1), Await::Ack));
         }
         state
     }
@@ -411,8 +405,8 @@ mod tests {
         let mut state = delivered(&[1, 2]);
         state.apply(1, &Event::Ack);
         let before = state.clone();
-        state.apply(1, &Event::Deliver { position: 1, at: AT, awaits: Await::Ack(Holder::UNKNOWN) });
-        state.apply(2, &Event::Deliver { position: 2, at: AT, awaits: Await::Ack(Holder::UNKNOWN) });
+        state.apply(1, &Event::Deliver(Pending::new(1, AT, 1), Await::Ack));
+        state.apply(2, &Event::Deliver(Pending::new(2, AT, 1), Await::Ack));
         assert_eq!(state, before);
     }
 
@@ -420,11 +414,11 @@ mod tests {
     fn parked_message_holds_the_floor_and_is_delivered_later() {
         let mut state = delivered(&[1]);
         state.apply(2, &Event::Park { is_stored: true });
-        state.apply(3, &Event::Deliver { position: 2, at: AT, awaits: Await::Ack(Holder::UNKNOWN) });
+        state.apply(3, &Event::Deliver(Pending::new(2, AT, 1), Await::Ack));
         state.apply(1, &Event::Ack);
         state.apply(3, &Event::Ack);
         assert_eq!(state.floor().stream, 1);
-        state.apply(2, &Event::Deliver { position: 3, at: AT, awaits: Await::Ack(Holder::UNKNOWN) });
+        state.apply(2, &Event::Deliver(Pending::new(3, AT, 1), Await::Ack));
         assert!(state.pending.contains_key(&2) && state.parked.is_empty());
         assert_eq!(state.delivered, Position { consumer: 3, stream: 3 });
     }
@@ -452,7 +446,7 @@ mod tests {
     #[test]
     fn exhausted_messages_are_remembered_until_they_are_removed() {
         let mut state = delivered(&[1, 2]);
-        state.apply(1, &Event::Redeliver { position: 3, at: AT, count: 2, holder: Holder::UNKNOWN });
+        state.apply(1, &Event::Redeliver(Pending::new(3, AT, 2)));
         assert_eq!(state.num_redelivered(2), 1);
         assert!(state.apply(1, &Event::Exhaust).is_some());
         assert_eq!((state.redelivered, state.num_redelivered(1), state.floor().stream), (0, 1, 1));

@@ -22,7 +22,7 @@ pub(crate) struct Report {
     pub(crate) delivered_at: Option<Timestamp>,
     pub(crate) acked_at: Option<Timestamp>,
     /// Consumer info reports at least this as delivered, because a waiting client's search or a purge has passed it.
-    skipped: u64,
+    pub(crate) skipped: u64,
     /// Consumer info reports an ack floor of at least this, because a purge has removed the messages before.
     purged_floor: u64,
 }
@@ -102,10 +102,6 @@ impl Report {
             _ => return,
         };
         *time = Some(at);
-    }
-
-    pub(crate) fn skipped(&self) -> u64 {
-        self.skipped
     }
 
     /// Raises the reported positions. Returns the operation without which followers would report lower ones.

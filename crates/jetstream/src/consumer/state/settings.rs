@@ -1,14 +1,15 @@
 //! A consumer's configuration in the form that the state machine uses.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use api::jetstream::consumer::{AckPolicy, ConsumerConfig, OrderingKey, PriorityPolicy, ReplayPolicy};
 use api::jetstream::stream::Retention;
 use store::Timestamp;
 use store::stream::Filter;
 
+use super::progress::Pending;
 use super::rules::Rules;
+use crate::clock::timestamp;
 use crate::consumer::context::Context;
 
 /// The percentage at which every acknowledgement is sampled.
@@ -50,10 +51,7 @@ pub(crate) struct Settings {
 
 impl Settings {
     pub(crate) fn new(config: &ConsumerConfig) -> Self {
-        let unlimited = |value: i64| match usize::try_from(value) {
-            Ok(0) | Err(_) => usize::MAX,
-            Ok(limit) => limit,
-        };
+        let limit = |value: i64| usize::try_from(value).ok().filter(|limit| *limit > 0);
         let explicit = config.ack_policy == AckPolicy::Explicit;
         Self {
             filter: filter_of(config),
@@ -61,12 +59,10 @@ impl Settings {
             ack_wait: if config.ack_policy == AckPolicy::None { 0 } else { config.ack_wait.0.max(0) },
             backoff: config.ack_waits().iter().map(|wait| wait.0.max(0)).collect(),
             deliver_max: u32::try_from(config.max_deliver).ok().filter(|max| *max > 0).unwrap_or(u32::MAX),
-            pending_max: unlimited(config.max_ack_pending),
-            pending_per_key_max: if explicit {
-                unlimited(config.max_ack_pending_per_subject)
-            } else {
-                usize::MAX
-            },
+            pending_max: limit(config.max_ack_pending).unwrap_or(usize::MAX),
+            pending_per_key_max: limit(config.max_ack_pending_per_subject)
+                .filter(|_| explicit)
+                .unwrap_or(usize::MAX),
             ordering: config.ordering_key.parse().ok().map(Box::new),
             fairness: config.fairness_key.parse().ok().filter(|_| explicit).map(Box::new),
             rules: Rules::parse(&config.key_rules).map(Arc::new),
@@ -85,11 +81,6 @@ impl Settings {
 
     pub(crate) fn is_fair(&self) -> bool {
         self.fairness.is_some()
-    }
-
-    /// Whether a key rule sets `backlog`.
-    pub(crate) fn limits_backlogs(&self) -> bool {
-        self.rules.as_ref().is_some_and(|rules| rules.limits_backlogs)
     }
 
     /// Whether it delivers out of stream order, and so parks messages.
@@ -116,6 +107,11 @@ impl Settings {
         let wait = self.backoff.get(index).copied().unwrap_or(self.ack_wait);
         (wait > 0).then_some(wait)
     }
+
+    /// When a message's ack wait ends; `None` for no redelivery.
+    pub(crate) fn due(&self, pending: &Pending) -> Option<Timestamp> {
+        Some(Timestamp(pending.at.0.saturating_add(self.wait(pending.count)?)))
+    }
 }
 
 pub(crate) fn filter_of(config: &ConsumerConfig) -> Filter {
@@ -124,15 +120,9 @@ pub(crate) fn filter_of(config: &ConsumerConfig) -> Filter {
     if is_all { Filter::All } else { Filter::Any(filters.iter().collect()) }
 }
 
-/// A nanosecond count as a duration, zero for a negative one.
-pub(crate) fn nanos(count: i64) -> Duration {
-    Duration::from_nanos(count.max(0) as u64)
-}
-
 /// A configured time, clamped to the range of timestamps. The epoch if it is absent.
 pub(crate) fn timestamp_of(time: Option<api::Time>) -> Timestamp {
-    let nanos = time.map_or(0, api::Time::unix_nanos);
-    Timestamp(i64::try_from(nanos).unwrap_or(if nanos < 0 { i64::MIN } else { i64::MAX }))
+    time.map(timestamp).unwrap_or_default()
 }
 
 /// Whether acknowledgements decide what the stream keeps.

@@ -11,7 +11,7 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::consumer::{ConsumerConfig, DeliverPolicy};
 use store::stream::{Error as StoreError, Filter};
 
-use crate::consumer::{InitialList, Listing, Size, filter_of, is_ordered};
+use crate::consumer::{Listing, Size, filter_of, is_ordered};
 use crate::request::{Request, Token};
 use crate::stream::context::Context;
 use crate::waiting::check_initial_values;
@@ -79,11 +79,11 @@ impl Watchers {
         let Some(size) = size else { return Ok(None) };
         let (stream, is_alone) =
             (ctx.state.config(), !ctx.state.facts.replicated && ctx.state.replicas() == 1);
-        let (plan, list) = match is_long && is_alone && is_ordered(config, stream.retention) {
-            true => (Plan::Leader { start }, InitialList::Leader),
-            false => (Plan::Replicas, InitialList::Committed),
+        let (plan, bytes) = match is_long && is_alone && is_ordered(config, stream.retention) {
+            true => (Plan::Leader { start }, size.memory),
+            false => (Plan::Replicas, size.committed()),
         };
-        check_initial_values(ctx.limits(), list.bytes(size)).map(|()| Some(plan))
+        check_initial_values(ctx.limits(), bytes).map(|()| Some(plan))
     }
 
     /// Gives a consumer that has just been created the list that [`Plan::Leader`] has promised.
@@ -115,7 +115,7 @@ pub(super) fn check_listing(ctx: &Context<'_>, config: &ConsumerConfig) -> Resul
     let (listing, stored) = (first_step(ctx, &filter_of(config)).map_err(failed)?, ctx.state.store.state());
     let members = if listing.is_complete() { listing.found().len() as u64 } else { stored.subjects };
     let size = Size::at_most(members, stored.last_sequence.saturating_sub(stored.first_sequence));
-    check_initial_values(ctx.limits(), InitialList::Committed.bytes(size))
+    check_initial_values(ctx.limits(), size.committed())
 }
 
 fn first_step(ctx: &Context<'_>, filter: &Filter) -> Result<Listing, StoreError> {

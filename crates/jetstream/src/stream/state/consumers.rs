@@ -352,9 +352,7 @@ impl Consumers {
 
     /// A work queue's consumer takes over a job that another has left unfinished.
     pub(super) fn reclaim(&mut self, ctx: &mut Context<'_>, jobs: &[(u64, Bytes)]) {
-        self.for_each(ctx, |consumer, _| {
-            jobs.iter().for_each(|(job, subject)| consumer.reclaim(*job, subject))
-        });
+        self.for_each(ctx, |consumer, _| consumer.reclaim(jobs));
     }
 
     fn note_left_over(&mut self, id: u64) {

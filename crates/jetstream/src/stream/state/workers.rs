@@ -33,9 +33,7 @@ impl ReplicatedState {
         if config.is_some_and(|own| own.max_ack_pending == 1 || own.max_ack_pending_per_subject == 1) {
             let jobs = with_subjects(&*self.store, in_flight_elsewhere(&self.consumers, id))?;
             let (consumers, mut ctx) = self.consumers_mut(env);
-            consumers.call(&mut ctx, id, |worker, _| {
-                jobs.iter().for_each(|(job, subject)| worker.reclaim(*job, subject))
-            });
+            consumers.call(&mut ctx, id, |worker, _| worker.reclaim(&jobs));
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use store::Timestamp;
 use store::stream::{Message, Removed};
 
-use super::advisory::{self, Delivery};
+use super::advisory;
 use super::deadlines::Deadlines;
 use super::journal::Journal;
 use super::scheduler::{Scheduler, Source};
@@ -23,9 +23,8 @@ use crate::consumer::state::committed::Committed;
 use crate::consumer::state::definition::Definition;
 use crate::consumer::state::displaced::Displaced;
 use crate::consumer::state::job::{Await, Change, Event, JobState};
-use crate::consumer::state::key::Key;
 use crate::consumer::state::passed::{Advance, Passed};
-use crate::consumer::state::progress::{Holder, InitialValues, State};
+use crate::consumer::state::progress::{Holder, InitialValues, Pending, State};
 use crate::consumer::state::replays::{ALIAS, ReplayChange};
 use crate::consumer::state::report::Report;
 use crate::consumer::state::settings::is_queue_worker;
@@ -177,32 +176,26 @@ impl WorkingCopy {
         self.scheduler.iter_mut().for_each(|own| own.add_unread(job, self.state.state_of(job), source));
     }
 
-    /// Leaves out a parked job whose message is missing, until the next leader looks for it again.
-    pub(super) fn skip(&mut self, job: u64, share: Key) {
-        self.scheduler.iter_mut().for_each(|own| own.skip(job, share));
-    }
-
     /// Records a delivery under the next consumer sequence.
     pub(super) fn deliver(&mut self, candidate: &Candidate, holder: Holder, now: Timestamp) {
         let (tracked, sequence) = (!self.definition.is_unacknowledged(), candidate.message.sequence);
         let (at, position, count) =
-            (self.journal.time(now), self.state.delivered.consumer + 1, candidate.delivery);
+            (self.journal.batch.time(now), self.state.delivered.consumer + 1, candidate.delivery);
+        let pending = Pending { position, at, count, holder };
         let operation = if count == 1 {
-            let awaits = if tracked { Await::Ack(holder) } else { Await::Apply };
-            self.apply(sequence, &Event::Deliver { position, at, awaits }, Some((&candidate.message).into()));
+            let awaits = if tracked { Await::Ack } else { Await::Apply };
+            self.apply(sequence, &Event::Deliver(pending, awaits), Some((&candidate.message).into()));
             if !tracked {
                 self.report.floor = self.state.floor();
                 self.state.apply_delivery(sequence);
             }
             Operation::Delivered { first: sequence, count: 1, position }
         } else {
-            self.apply(sequence, &Event::Redeliver { position, at, count, holder }, None);
+            self.apply(sequence, &Event::Redeliver(pending), None);
             Operation::Redelivered { sequence, position, deliveries: count }
         };
-        if let Some(wait) = self.definition.settings.wait(count)
-            && tracked
-        {
-            self.deadlines.push(Timestamp(at.0.saturating_add(wait)), sequence);
+        if tracked && let Some(due) = self.definition.settings.due(&pending) {
+            self.deadlines.push(due, sequence);
         }
         self.report.delivered_at = Some(now);
         if self.journal.logs_deliveries {
@@ -215,11 +208,6 @@ impl WorkingCopy {
         self.remember_passed(ctx);
         self.apply(sequence, &Event::Park { is_stored: true }, Some(source));
         self.journal.record(Operation::Parked { sequence }, ctx.now());
-    }
-
-    /// Holds a parked job back until its ordering key is free.
-    pub(super) fn hold(&mut self, message: &Message) {
-        self.scheduler.iter_mut().for_each(|own| own.hold(message));
     }
 
     /// Drops a parked message, which stays in the stream.
@@ -242,8 +230,11 @@ impl WorkingCopy {
     }
 
     /// Follows [`Committed::reclaim`].
-    pub(crate) fn reclaim(&mut self, job: u64, is_wanted: bool) {
-        if self.state.reclaim(job, is_wanted) && is_wanted {
+    pub(crate) fn reclaim(&mut self, jobs: &[(u64, bool)]) {
+        let parked = self.state.parked.len();
+        jobs.iter().for_each(|(job, is_wanted)| _ = self.state.reclaim(*job, *is_wanted));
+        // The jobs may precede those that occupy their ordering keys, so the scheduler starts again.
+        if self.state.parked.len() > parked {
             self.report.limit_floor(&self.state);
             let (settings, drained_at) = (&self.definition.settings, self.drained_at());
             let now = self.scheduler().map(Scheduler::now).unwrap_or_default();
@@ -327,9 +318,9 @@ impl WorkingCopy {
         if reason == RemoveReason::Purged {
             return;
         }
-        let delivery =
-            Delivery { stream: sequence, consumer: pending.position, count: u64::from(pending.count) };
-        advisory::terminated(ctx, &self.definition, delivery, "Unacknowledged message was deleted");
+        let (consumer_sequence, deliveries) = (pending.position, pending.count.into());
+        let ack = AckTokens { stream_sequence: sequence, consumer_sequence, deliveries, timestamp: 0 };
+        advisory::terminated(ctx, &self.definition, ack, "Unacknowledged message was deleted");
     }
 
     /// All messages up to this one left the stream.

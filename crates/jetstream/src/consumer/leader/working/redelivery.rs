@@ -8,8 +8,7 @@ use store::stream::Error;
 
 use super::{Candidate, READ_AGAIN, WorkingCopy};
 use crate::consumer::context::Context;
-use crate::consumer::leader::advisory::{self, Delivery};
-use crate::consumer::leader::deadlines::Overdue;
+use crate::consumer::leader::advisory;
 use crate::consumer::leader::receiver::Idle;
 use crate::consumer::leader::scheduler::Scheduler;
 use crate::consumer::state::agenda::Agenda;
@@ -17,6 +16,7 @@ use crate::consumer::state::command::Operation;
 use crate::consumer::state::job::Event;
 use crate::consumer::state::progress::{Cause, Holder};
 use crate::consumer::state::replays::Signer;
+use crate::consumer::subjects::AckTokens;
 use crate::effect::Effect;
 use crate::reader::Reader;
 
@@ -42,15 +42,10 @@ impl WorkingCopy {
         }
         let (mut overdue, mut timed_out) = (Vec::new(), 0);
         for _ in 0..OVERDUE_PER_CALL {
-            let Some(next) = self.deadlines.pop(now, &self.state, &self.definition.settings) else {
-                break;
-            };
-            let (Overdue::Redeliver(sequence) | Overdue::GiveUp(sequence)) = next;
+            let settings = &self.definition.settings;
+            let Some((sequence, is_last)) = self.deadlines.pop(now, &self.state, settings) else { break };
             timed_out += u64::from(self.end_attempt(sequence));
-            match next {
-                Overdue::Redeliver(_) => overdue.push(sequence),
-                Overdue::GiveUp(_) => self.give_up(ctx, sequence),
-            }
+            if is_last { self.give_up(ctx, sequence) } else { overdue.push(sequence) }
         }
         overdue.sort_unstable();
         overdue.into_iter().for_each(|sequence| self.requeue(sequence));
@@ -89,17 +84,11 @@ impl WorkingCopy {
     }
 
     /// Handles `-NAK`. Returns whether it has ended an attempt.
-    pub(in crate::consumer::leader) fn nak(
-        &mut self,
-        ctx: &mut Context<'_>,
-        delivery: Delivery,
-        delay: Option<i64>,
-        now: Timestamp,
-    ) -> bool {
-        let sequence = delivery.stream;
+    pub(crate) fn nak(&mut self, ctx: &mut Context<'_>, ack: AckTokens, delay: Option<i64>) -> bool {
+        let (sequence, now) = (ack.stream_sequence, ctx.now());
         let pending = self.state.pending.get(&sequence).filter(|_| !self.state.is_given_up(sequence));
         let Some(count) = pending.map(|pending| pending.count) else { return false };
-        advisory::naked(ctx, &self.definition, delivery);
+        advisory::naked(ctx, &self.definition, ack);
         let has_failed = self.end_attempt(sequence);
         let delays = self.definition.config.nak_delays();
         let backoff =
@@ -125,22 +114,19 @@ impl WorkingCopy {
             return;
         };
         let at = Timestamp(due.saturating_sub(self.definition.settings.wait(pending.count).unwrap_or(0)));
-        self.apply(sequence, &Event::Nak { at }, None);
+        self.apply(sequence, &Event::Nak(at), None);
         self.journal.record(Operation::Naked { sequence, at }, now);
         self.deadlines.trim(&self.state, &self.definition.settings);
         self.deadlines.push(Timestamp(due), sequence);
         self.report.delivered_at = Some(now);
     }
 
-    /// Restarts a message's ack wait at this time. A redelivery that is queued stays queued.
-    pub(crate) fn postpone(&mut self, sequence: u64, at: Timestamp, now: Timestamp) {
-        if self.state.is_given_up(sequence) {
-            return;
-        }
-        if self.apply(sequence, &Event::Postpone { at }, None).is_some()
-            || self.displaced.postpone(sequence, at)
+    /// Restarts a message's ack wait. A redelivery that is queued stays queued.
+    pub(crate) fn postpone(&mut self, job: u64, at: Timestamp) {
+        if !self.state.is_given_up(job)
+            && (self.apply(job, &Event::Postpone(at), None).is_some() || self.displaced.postpone(job, at))
         {
-            self.journal.record(Operation::Postponed { sequence, at }, now);
+            self.journal.record(Operation::Postponed { sequence: job, at }, at);
         }
     }
 
@@ -183,16 +169,15 @@ impl WorkingCopy {
 
     /// Handles a message that has reached `max_deliver`.
     fn give_up(&mut self, ctx: &mut Context<'_>, sequence: u64) {
-        let now = ctx.now();
         let Some(pending) = self.state.pending.get(&sequence).copied() else { return };
         if self.state.is_given_up(sequence) || sequence <= self.deferred_ack {
             return;
         }
         advisory::max_deliveries(ctx, &self.definition, sequence, u64::from(pending.count));
         if self.needs_dead_letter(ctx, sequence) {
-            self.begin_dead_letter(ctx, sequence, &Cause::MaxDeliver, now);
+            self.begin_dead_letter(ctx, sequence, &Cause::MaxDeliver);
         } else {
-            self.exhaust(sequence, now);
+            self.exhaust(sequence, ctx.now());
         }
     }
 
@@ -205,10 +190,9 @@ impl WorkingCopy {
             let alias = message.sequence;
             if self.state.parked.contains(alias) {
                 // Only a pending message can be given up.
-
                 self.deliver(&Candidate { message, delivery: 1 }, Holder::ANONYMOUS, now);
             }
-            self.begin_dead_letter(ctx, alias, &cause, now);
+            self.begin_dead_letter(ctx, alias, &cause);
         }
         count
     }
@@ -235,21 +219,15 @@ impl WorkingCopy {
     }
 
     /// Gives up a pending message. Its dead letter is published after the commit.
-    pub(crate) fn begin_dead_letter(
-        &mut self,
-        ctx: &mut Context<'_>,
-        sequence: u64,
-        cause: &Cause,
-        now: Timestamp,
-    ) {
+    pub(crate) fn begin_dead_letter(&mut self, ctx: &mut Context<'_>, sequence: u64, cause: &Cause) {
         if self.state.signer().is_none() {
             let key = [ctx.outside.secret(), ctx.outside.secret()];
             let signer = Signer { key, unsigned_up_to: self.state.unsigned_up_to(ctx.store) };
             self.state.set_signer(signer);
-            self.journal.record(Operation::Sign(signer), now);
+            self.journal.record(Operation::Sign(signer), ctx.now());
         }
         if self.apply(sequence, &Event::GiveUp(cause.clone()), None).is_some() {
-            self.journal.record_given_up(sequence, cause, now);
+            self.journal.batch.push_given_up(sequence, cause, ctx.now());
         }
     }
 }
