@@ -1,7 +1,7 @@
 //! Clean sessions that store nothing: they write no record, and still take over and are taken over.
 
 use testkit::jetstream_cluster::JetStreamCluster;
-use testkit::{Client, Network, Server, Site, Target};
+use testkit::{Client, Network, Server, Site, Target, Wire};
 
 use super::client::{Connect, Mqtt, QOS_1, QOS_2, RETAIN, field, packet};
 use super::cluster::{lead_all, start, start_with};
@@ -64,6 +64,11 @@ async fn a_connection_costs_one_request_and_no_write() {
     }
     assert_eq!(watcher.drain().await.len(), COUNT);
     assert_eq!(session_writes(&server).await, 0);
+    // The refusals raise no alert.
+    let mut wire = Wire::login(server.client_addr(), None).await.unwrap();
+    let with_health = "NATS/1.0\r\nMyelin-Health: 1\r\n\r\n";
+    let info = wire.ask("$JS.API.STREAM.INFO.$MQTT_sess", "api", with_health, "").await.unwrap();
+    assert!(info["health"].is_object() && info["health"]["rejected"]["count"].as_u64() <= Some(0), "{info}");
 }
 
 #[tokio::test]
