@@ -169,13 +169,18 @@ impl Pulls {
 
     /// Ends the requests that have expired or have no subscriber. Returns the number that are left.
     pub(super) fn sweep(&mut self, ctx: &mut Context<'_>) -> usize {
+        self.end_expired(ctx, false)
+    }
+
+    /// Like `sweep`. With `is_idle`, it also ends `no_wait` requests. The statuses keep the order of the queue.
+    fn end_expired(&mut self, ctx: &mut Context<'_>, is_idle: bool) -> usize {
         let (now, mut active_at) = (ctx.now(), self.active_at);
         self.remove_if(|pull| {
             if pull.is_expired(now) {
                 pull.end(ctx, "408 Request Timeout");
                 active_at = now;
             }
-            pull.is_expired(now) || !pull.has_interest(ctx)
+            pull.is_expired(now) || is_idle && pull.end_when_idle(ctx) || !pull.has_interest(ctx)
         });
         self.active_at = active_at;
         self.waiting.len()
@@ -196,10 +201,7 @@ impl Pulls {
     pub(super) fn handle_timeout(&mut self, ctx: &mut Context<'_>, now: Timestamp, last: Position) {
         // The timeout may belong to a request that has been served since.
         let is_due = self.iter().filter_map(Pull::first_timeout).any(|due| due <= now);
-        self.sweep(ctx);
-        if is_due {
-            self.end_no_wait(ctx);
-        }
+        self.end_expired(ctx, is_due);
         for pull in self.waiting.iter_mut().filter(|pull| pull.heartbeat_at.is_some_and(|due| due <= now)) {
             pull.heartbeat_at = Some(Timestamp(now.0.saturating_add(pull.heartbeat)));
             send_status(ctx, pull.reply.clone(), heartbeat(last, None));
@@ -207,13 +209,10 @@ impl Pulls {
         self.timeout = self.iter().filter_map(Pull::first_timeout).min();
     }
 
-    /// Ends the `no_wait` requests, because there is nothing to deliver. One with an expiry waits for its first message.
+    /// Ends the `no_wait` requests, because there is nothing to deliver.
     pub(super) fn end_no_wait(&mut self, ctx: &mut Context<'_>) {
         if self.no_wait > 0 {
-            self.remove_if(|pull| {
-                let ends = pull.no_wait && (pull.expires.is_none() || pull.delivered > 0);
-                ends.then(|| send_status(ctx, pull.reply.clone(), NO_MESSAGES)).is_some()
-            });
+            self.remove_if(|pull| pull.end_when_idle(ctx));
         }
     }
 
@@ -327,6 +326,15 @@ impl Pull {
 
     pub(super) fn end(&self, ctx: &mut Context<'_>, line: &str) {
         send_status(ctx, self.reply.clone(), ended(line, self));
+    }
+
+    /// Ends a `no_wait` request, and returns whether it did. One with an expiry waits for its first message.
+    fn end_when_idle(&self, ctx: &mut Context<'_>) -> bool {
+        let ends = self.no_wait && (self.expires.is_none() || self.delivered > 0);
+        if ends {
+            send_status(ctx, self.reply.clone(), NO_MESSAGES);
+        }
+        ends
     }
 
     fn eligibility(&self, choice: &Choice, pinned: Option<&str>) -> Eligibility {
