@@ -11,7 +11,7 @@ use store::disk::os::{Calls, FILE_MODE, OsDisk};
 use store::disk::{self, Disk};
 
 use super::pod_storage::ends_with_pod;
-use crate::base::platform::{keep_access_time, preallocate, write_out};
+use crate::base::platform::{keep_access_time, preallocate, prefetch, write_out};
 
 /// The store's directory inside `store_dir`.
 pub(super) const DIRECTORY: &str = "jetstream";
@@ -158,6 +158,7 @@ pub(super) fn os_disk() -> OsDisk {
         reserve: Some(preallocate),
         free_space: Some(free_space),
         read_cached: Some(super::cached_read::read),
+        prefetch: Some(prefetch),
         keep_access_time: Some(keep_access_time),
         write_out: Some(write_out),
     })

@@ -49,6 +49,14 @@ pub(crate) fn read_cached(file: BorrowedFd<'_>, buffer: &mut [u8], offset: u64) 
     )?)
 }
 
+/// Starts loading a range into the page cache. The read that follows reports any error.
+pub(crate) fn prefetch(file: BorrowedFd<'_>, range: Range<u64>) {
+    // A length of zero would mean the rest of the file.
+    if let Some(length) = std::num::NonZero::new(range.end - range.start) {
+        let _ = rustix::fs::fadvise(file, range.start, Some(length), rustix::fs::Advice::WillNeed);
+    }
+}
+
 /// Limits the bytes that a TCP socket takes beyond those in flight.
 pub(crate) fn limit_unsent(socket: &socket2::Socket, bytes: u32) -> io::Result<()> {
     socket.set_tcp_notsent_lowat(bytes)

@@ -48,11 +48,15 @@ mod tests {
 
     #[test]
     fn both_implementations_read_a_cached_file_to_its_end() {
-        for read_cached in [linux::read_cached, portable::read_cached] {
+        let prefetches = [linux::prefetch, portable::prefetch];
+        for (read_cached, prefetch) in [linux::read_cached, portable::read_cached].into_iter().zip(prefetches)
+        {
             let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
-            let disk = OsDisk::with_calls(Calls { read_cached: Some(read_cached), ..Calls::default() });
+            let (read_cached, prefetch) = (Some(read_cached), Some(prefetch));
+            let disk = OsDisk::with_calls(Calls { read_cached, prefetch, ..Calls::default() });
             let (file, mut buffer) = (disk.open(&path, Open::Write).unwrap(), [0; 6]);
             file.write_at(b"cached", 0).unwrap();
+            file.prefetch(2..100);
             assert_eq!((file.read_cached(&mut buffer, 2).unwrap(), &buffer), (Some(4), b"ched\0\0"));
         }
     }

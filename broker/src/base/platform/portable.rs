@@ -18,6 +18,9 @@ pub(crate) fn write_out(_: BorrowedFd<'_>, _: Range<u64>) -> io::Result<()> {
     Ok(())
 }
 
+/// Leaves that to the system's own read-ahead.
+pub(crate) fn prefetch(_: BorrowedFd<'_>, _: Range<u64>) {}
+
 /// Leaves that to the mount options.
 pub(crate) fn keep_access_time(_: BorrowedFd<'_>) {}
 

@@ -113,6 +113,8 @@ pub trait File: fmt::Debug + Send + Sync {
     fn read_cached(&self, buffer: &mut [u8], offset: u64) -> Result<Option<usize>> {
         self.read_at(buffer, offset).map(Some)
     }
+    /// Starts loading a range into the page cache without waiting for it, where the system can. It is only a hint.
+    fn prefetch(&self, _range: Range<u64>) {}
     /// Writes all of `bytes` at `offset`, growing the file if needed. They are not durable until `sync`.
     fn write_at(&self, bytes: &[u8], offset: u64) -> Result<()>;
     /// Makes all earlier writes and the length durable (`fdatasync`).

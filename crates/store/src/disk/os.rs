@@ -28,6 +28,8 @@ pub struct Calls {
     pub free_space: Option<fn(&Path) -> io::Result<u64>>,
     /// Reads from the page cache, or fails with `WouldBlock` (`preadv2` with `RWF_NOWAIT`).
     pub read_cached: Option<ReadAt>,
+    /// Starts loading a range into the page cache (`posix_fadvise` with `POSIX_FADV_WILLNEED`).
+    pub prefetch: Option<fn(BorrowedFd<'_>, Range<u64>)>,
     /// Stops reads from updating a file's access time, for which they could wait for the journal (`O_NOATIME`).
     pub keep_access_time: Option<fn(BorrowedFd<'_>)>,
     /// Writes the dirty pages of a range and waits for them (`sync_file_range`).
@@ -170,6 +172,12 @@ impl File for OsFile {
             }
         }
         self.read_at(&mut buffer[filled..], offset + filled as u64).map(|rest| Some(filled + rest))
+    }
+
+    fn prefetch(&self, range: Range<u64>) {
+        if let Some(call) = self.calls.prefetch {
+            call(self.file.as_fd(), range);
+        }
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> Result<()> {

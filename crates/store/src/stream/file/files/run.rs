@@ -8,6 +8,7 @@
 //!
 //! The header is a page too. Each page is encrypted by itself, if the stream is.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -202,6 +203,10 @@ impl RunFile {
             id,
             file: shared.disk.open(&shared.path(&run_name(id)), Open::Read)?,
         })
+    }
+
+    pub(crate) fn prefetch(&self, range: Range<u64>) {
+        self.file.prefetch(range);
     }
 }
 

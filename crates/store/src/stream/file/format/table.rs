@@ -54,6 +54,10 @@ pub(crate) struct PageRef {
 impl PageRef {
     pub(crate) const BYTES: usize = 20;
 
+    pub(crate) fn range(self) -> Range<u64> {
+        self.at..self.at + u64::from(self.length)
+    }
+
     pub(crate) fn encode(self) -> Vec<u8> {
         [&self.at.to_le_bytes()[..], &self.length.to_le_bytes(), &self.sum.to_le_bytes()].concat()
     }
@@ -190,6 +194,16 @@ impl Place {
     fn value(&self) -> &[u8] {
         &self.page[self.value.clone()]
     }
+}
+
+/// The level of a page, which is zero for a leaf, and the pages directly below it.
+pub(crate) fn children(page: Bytes) -> Result<(u8, Vec<PageRef>), Fault> {
+    let level = *page.first().ok_or(Fault::Damaged)?;
+    let (mut place, mut children) = (Place::new(page), Vec::new());
+    while level > 0 && place.advance(b"")? {
+        children.push(PageRef::decode(&mut Reader::new(place.value()))?);
+    }
+    Ok((level, children))
 }
 
 /// A position in a table, which only moves forward. It must not be used after an error.

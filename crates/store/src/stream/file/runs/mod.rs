@@ -15,11 +15,13 @@
 //! | `merge` | Writes a run from blocks or smaller runs, in steps |
 //! | `schedule` | Chooses the merges, which checkpoint jobs carry out |
 //! | `tally` | Counts subjects, for `preload` at a start and for `prefix` in a purge |
+//! | `read_ahead` | Loads the subjects of a run ahead of `preload` |
 //!
 //! [`files::run`](super::files::run) has the file, and `query::lookup` answers queries from it.
 
 mod merge;
 pub(super) mod prefix;
 pub(super) mod preload;
+mod read_ahead;
 pub(super) mod schedule;
 mod tally;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 
+use super::read_ahead::ReadAhead;
 use super::schedule::Runs;
 use super::tally::{Scope, Tally};
 use crate::Timestamp;
@@ -99,7 +100,7 @@ impl Preloaded {
         let counted = Vec::from_iter(blocks.iter().map(Option::as_ref));
         self.count_subjects(Scope {
             run,
-            pages: &file,
+            pages: &ReadAhead::new(&file, run.subjects)?,
             blocks: &counted,
             changed: recorded.changed_subjects,
         })?;

@@ -1,5 +1,6 @@
 //! The books of a store against its blocks, after every random change; and what blocks and caches come to.
 
+mod cold_start;
 mod cost;
 mod readers;
 mod runs;
