@@ -50,8 +50,18 @@ struct Inner {
     entries: HashMap<ObjectKey, Entry>,
     /// By the stream's name, on any connection.
     of_stream: HashMap<String, BTreeSet<ObjectKey>>,
+    /// By the stream or consumer that they manage, also without a connection.
+    of_target: HashMap<Target, BTreeSet<ObjectKey>>,
     of_session: HashMap<Key, BTreeSet<ObjectKey>>,
     of_dependency: HashMap<Dependency, BTreeSet<ObjectKey>>,
+    #[cfg(test)]
+    visits: std::cell::Cell<usize>,
+}
+
+impl Entry {
+    fn target(&self) -> Target {
+        Target::new(&self.stream, self.consumer.as_deref())
+    }
 }
 
 fn take_out<K: std::hash::Hash + Eq>(map: &mut HashMap<K, BTreeSet<ObjectKey>>, key: &K, object: &ObjectKey) {
@@ -64,8 +74,25 @@ fn take_out<K: std::hash::Hash + Eq>(map: &mut HashMap<K, BTreeSet<ObjectKey>>, 
 }
 
 impl Inner {
+    /// The objects of a set whose entries are `wanted`.
+    fn select(
+        &self,
+        objects: Option<&BTreeSet<ObjectKey>>,
+        wanted: impl Fn(&Entry) -> bool,
+    ) -> Vec<ObjectKey> {
+        #[cfg(test)]
+        self.visits.update(|visits| visits + objects.map_or(0, BTreeSet::len));
+        objects
+            .into_iter()
+            .flatten()
+            .filter(|it| self.entries.get(*it).is_some_and(&wanted))
+            .cloned()
+            .collect()
+    }
+
     fn forget(&mut self, object: &ObjectKey) {
         let Some(entry) = self.entries.remove(object) else { return };
+        take_out(&mut self.of_target, &entry.target(), object);
         if let Some(session) = entry.session {
             take_out(&mut self.of_session, &session, object);
             take_out(&mut self.of_stream, &entry.stream, object);
@@ -84,6 +111,7 @@ impl Index {
             return;
         }
         inner.forget(object);
+        inner.of_target.entry(entry.target()).or_default().insert(object.clone());
         if let Some(session) = entry.session {
             inner.of_session.entry(session).or_default().insert(object.clone());
             inner.of_stream.entry(entry.stream.clone()).or_default().insert(object.clone());
@@ -102,14 +130,11 @@ impl Index {
         let Some(own) = inner.entries.get(object).filter(|own| !own.stream.is_empty()) else {
             return Vec::new();
         };
-        let is_concerned = |other: &&ObjectKey| {
-            *other != object
-                && inner
-                    .entries
-                    .get(*other)
-                    .is_some_and(|it| it.consumer.is_none() || it.consumer == own.consumer)
-        };
-        inner.of_stream.get(&own.stream).into_iter().flatten().filter(is_concerned).cloned().collect()
+        let targets = std::iter::once(own.target())
+            .chain(own.consumer.as_ref().map(|_| Target::new(&own.stream, None)));
+        let others =
+            targets.flat_map(|target| inner.select(inner.of_target.get(&target), |it| it.session.is_some()));
+        others.filter(|other| other != object).collect()
     }
 
     /// Drops an object that is gone.
@@ -132,16 +157,19 @@ impl Index {
     /// Whom a change of a stream or consumer concerns: who manages it, and of a stream who manages its consumers.
     #[must_use]
     pub fn of(&self, session: Key, target: &Target) -> Vec<ObjectKey> {
-        match &target.consumer {
-            None => self.of_stream(session, &target.stream, |_| true),
-            Some(wanted) => self.of_stream(session, &target.stream, |name| name == Some(wanted)),
-        }
+        let inner = self.inner.lock();
+        let objects = match &target.consumer {
+            None => inner.of_stream.get(&target.stream),
+            Some(_) => inner.of_target.get(target),
+        };
+        inner.select(objects, |entry| entry.session == Some(session))
     }
 
     /// Objects that manage a stream itself.
     #[must_use]
     pub fn managers_of(&self, session: Key, stream: &str) -> Vec<ObjectKey> {
-        self.of_stream(session, stream, |consumer| consumer.is_none())
+        let inner = self.inner.lock();
+        inner.select(inner.of_target.get(&Target::new(stream, None)), |entry| entry.session == Some(session))
     }
 
     /// Whether a resource manages the stream of a consumer's resource. It may not have connected to their NatsCluster yet.
@@ -150,41 +178,32 @@ impl Index {
         let cluster = self.cluster_of(consumer);
         let inner = self.inner.lock();
         let Some(own) = inner.entries.get(consumer) else { return false };
-        let of_session = own.session.and_then(|session| inner.of_session.get(&session));
-        let of_cluster = cluster.and_then(|cluster| inner.of_dependency.get(&cluster));
-        let mut others =
-            of_session.into_iter().chain(of_cluster).flatten().filter_map(|it| inner.entries.get(it));
-        others.any(|other| other.consumer.is_none() && other.stream == own.stream)
+        let has_same_servers = |other: &Entry| {
+            own.session.is_some() && other.session == own.session
+                || cluster.as_ref().is_some_and(|cluster| other.depends.contains(cluster))
+        };
+        !inner.select(inner.of_target.get(&Target::new(&own.stream, None)), has_same_servers).is_empty()
     }
 
     /// Objects that manage consumers of a stream.
     #[must_use]
     pub fn consumers_of(&self, session: Key, stream: &str) -> Vec<ObjectKey> {
-        self.of_stream(session, stream, |consumer| consumer.is_some())
-    }
-
-    /// Objects that manage a stream or its consumers, by what of it they manage.
-    fn of_stream(
-        &self,
-        session: Key,
-        stream: &str,
-        wanted: impl Fn(Option<&String>) -> bool,
-    ) -> Vec<ObjectKey> {
         let inner = self.inner.lock();
-        let objects = inner.of_stream.get(stream).into_iter().flatten();
-        let is_wanted = |object: &&ObjectKey| {
-            inner
-                .entries
-                .get(*object)
-                .is_some_and(|entry| entry.session == Some(session) && wanted(entry.consumer.as_ref()))
-        };
-        objects.filter(is_wanted).cloned().collect()
+        inner.select(inner.of_stream.get(stream), |entry| {
+            entry.session == Some(session) && entry.consumer.is_some()
+        })
     }
 
     /// Objects that use a connection.
     #[must_use]
     pub fn of_session(&self, session: Key) -> Vec<ObjectKey> {
         self.inner.lock().of_session.get(&session).into_iter().flatten().cloned().collect()
+    }
+
+    /// Their number.
+    #[must_use]
+    pub fn count_of_session(&self, session: Key) -> usize {
+        self.inner.lock().of_session.get(&session).map_or(0, BTreeSet::len)
     }
 
     /// Streams that objects of a connection manage, and consumers of each.
@@ -271,6 +290,28 @@ mod tests {
         }
         assert!(index.is_empty());
         assert!(index.inner.lock().of_stream.is_empty() && index.inner.lock().of_dependency.is_empty());
-        assert!(index.inner.lock().of_session.is_empty());
+        assert!(index.inner.lock().of_session.is_empty() && index.inner.lock().of_target.is_empty());
+    }
+
+    #[test]
+    fn a_lookup_for_one_consumer_visits_none_of_the_others() {
+        let visits = |consumers: usize| {
+            let (index, key, depends) =
+                (Index::default(), Key::test(1), vec![Dependency::cluster("ns", "demo")]);
+            let unconnected = Entry { stream: "S".to_owned(), depends, ..Entry::default() };
+            for name in (0..consumers).map(|number| number.to_string()) {
+                let entry = Entry { session: Some(key), consumer: Some(name.clone()), ..unconnected.clone() };
+                index.record(&object("Consumer", &name), entry);
+            }
+            let (own, stream) = (object("Consumer", "0"), object("Stream", "s"));
+            index.record(&stream, Entry { depends: Vec::new(), ..unconnected.clone() });
+            assert!(!index.has_managed_stream(&own));
+            index.record(&stream, unconnected);
+            assert!(index.has_managed_stream(&own));
+            assert_eq!(index.of(key, &Target::new("S", Some("0"))), std::slice::from_ref(&own));
+            assert!(index.managers_of(key, "S").is_empty() && index.neighbours(&own).is_empty());
+            index.inner.lock().visits.get()
+        };
+        assert_eq!(visits(10), visits(100));
     }
 }

@@ -182,9 +182,8 @@ impl Pool {
         };
         // The key covers the ready pods' addresses, so a rollout leaves two unused connections per pod and account.
         if is_full(&entries) {
-            entries.retain(|key, shared| {
-                Arc::strong_count(shared) > 1 || !self.index.of_session(*key).is_empty()
-            });
+            entries
+                .retain(|key, shared| Arc::strong_count(shared) > 1 || self.index.count_of_session(*key) > 0);
         }
         if is_full(&entries) {
             let text = format!(
@@ -321,7 +320,7 @@ impl Shared {
         if !old && self.changed.lock().everything.is_none() {
             return Ok(seen);
         }
-        let few = index.of_session(self.key).len() < LIST_OBJECTS_MIN;
+        let few = index.count_of_session(self.key) < LIST_OBJECTS_MIN;
         if seen.refused || few {
             *seen = Seen { refused: seen.refused, ..Seen::default() };
             *self.changed.lock() = Changed::default();
