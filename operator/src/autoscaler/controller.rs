@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crd::NatsAutoscaler;
-use futures::StreamExt;
 use futures::future::{Shared, join_all};
+use futures::{StreamExt, TryStreamExt};
 use kube::core::DeserializeGuard;
 use kube::runtime::controller::{Config, Controller};
-use kube::runtime::watcher;
+use kube::runtime::{WatchStreamExt, reflector, watcher};
 
 use super::reconcile::{self, State};
 use crate::context::Context;
@@ -37,9 +37,9 @@ where
     F::Output: Clone + Send + Sync,
 {
     let api = api::<DeserializeGuard<NatsAutoscaler>>(&state.context.client, scope.as_deref());
-    let controller = Controller::new(api, watcher::Config::default());
-    let objects = controller.store();
-    controller
+    let ((store, writer), watching) = (reflector::store(), Arc::clone(&state));
+    let events = watcher(api, watcher::Config::default()).inspect_ok(move |event| watching.update(event));
+    Controller::for_stream(events.reflect(writer).applied_objects(), store)
         .with_config(Config::default().concurrency(CONCURRENCY).debounce(DEBOUNCE))
         .graceful_shutdown_on(stop)
         .run(
@@ -51,9 +51,6 @@ where
             |object, error, state| attempt::retry(&state.context, &*object, error),
             Arc::clone(&state),
         )
-        .for_each(|result| {
-            state.prune(&objects.state());
-            attempt::log(result)
-        })
+        .for_each(attempt::log)
         .await;
 }

@@ -7,11 +7,13 @@ pub mod conflict;
 pub mod controller;
 pub mod decide;
 pub mod idle;
+pub mod listing;
 pub mod memory;
 pub mod plan;
 pub mod pods;
 pub mod reconcile;
 pub mod report;
+pub mod siblings;
 #[cfg(test)]
 mod simulation;
 pub mod stale;

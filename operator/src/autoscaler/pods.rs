@@ -1,5 +1,10 @@
 //! The pods of a target that cannot work, and why. They count neither as busy nor as idle, and raise no demand.
 
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures::FutureExt;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use k8s_openapi::api::events::v1::Event;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
@@ -7,6 +12,7 @@ use kube::api::ListParams;
 use kube::{Api, Client};
 
 use super::decide::{Cause, Decision};
+use super::listing::Listing;
 use super::plan::Limits;
 use super::target::Target;
 use crate::events::last_seen;
@@ -17,6 +23,11 @@ use crate::sources::estimator::Size;
 pub const NOT_ENDED: &str = "status.phase!=Failed,status.phase!=Succeeded";
 /// A container that has restarted repeatedly counts as crashing until it has run for this long.
 const RECOVERY: SignedDuration = SignedDuration::from_secs(10);
+/// How long a listing of events is shared. The API server reads all events of the namespace for it.
+const REFUSALS_AGE_MAX: Duration = Duration::from_secs(2);
+
+/// The latest errors in creating the pods of a namespace, by the name of their workload.
+pub type Refusals = Listing<HashMap<String, String>>;
 
 /// The pods that a target wants and that cannot work.
 #[derive(Clone, Debug, Default)]
@@ -31,7 +42,13 @@ pub struct Shortfall {
 
 impl Shortfall {
     /// Reads the pods from the API server's cache. Finds no shortfall if they cannot be listed.
-    pub async fn read(client: &Client, namespace: &str, name: &str, target: &Target, now: Timestamp) -> Self {
+    pub async fn read(
+        client: &Client,
+        (namespace, name): (&str, &str),
+        target: &Target,
+        refusals: &Refusals,
+        now: Timestamp,
+    ) -> Self {
         let Some(selector) = target.selector.as_deref().filter(|own| !own.is_empty() && target.wanted > 0)
         else {
             return Self::default();
@@ -45,7 +62,7 @@ impl Shortfall {
         pods.items.retain(|pod| pod.metadata.deletion_timestamp.is_none());
         let count = |has: &dyn Fn(&Pod) -> bool| pods.iter().filter(|pod| has(pod)).count() as i32;
         let missing = target.wanted - count(&|_| true);
-        let refusal = if missing > 0 { refusal(client, namespace, name).await } else { None };
+        let refusal = if missing > 0 { refusal(client, (namespace, name), refusals).await } else { None };
         Self {
             starting: count(&|pod| !is_ready(pod) && !is_crashing(pod, now)),
             crashing: count(&|pod| is_crashing(pod, now)),
@@ -111,18 +128,26 @@ fn is_crashing(pod: &Pod, now: Timestamp) -> bool {
     status.container_statuses.iter().chain(&status.init_container_statuses).flatten().any(has_crashed)
 }
 
-/// The latest error of the target's controller in creating a pod. A Deployment's are in the events of its ReplicaSets,
-/// whose names add a hash to its own.
-async fn refusal(client: &Client, namespace: &str, name: &str) -> Option<String> {
+/// The latest error of the target's controller in creating a pod.
+async fn refusal(client: &Client, (namespace, name): (&str, &str), shared: &Refusals) -> Option<String> {
+    let Ok(errors) = shared.get::<Infallible>(REFUSALS_AGE_MAX, refusals(client, namespace).map(Ok)).await;
+    errors.get(name).cloned()
+}
+
+/// Finds none if the events cannot be listed.
+async fn refusals(client: &Client, namespace: &str) -> HashMap<String, String> {
     let failures = ListParams::default().fields("reason=FailedCreate");
     let events = Api::<Event>::namespaced(client.clone(), namespace).list(&failures).await;
-    let events = events.inspect_err(|error| tracing::debug!(%error, name, "cannot list events")).ok()?;
-    let is_own = |event: &Event| {
-        event.regarding.as_ref().is_some_and(|object| {
-            let own = object.name.as_deref().unwrap_or_default();
-            let deployment = own.rsplit_once('-').filter(|_| object.kind.as_deref() == Some("ReplicaSet"));
-            own == name || deployment.is_some_and(|(deployment, _)| deployment == name)
-        })
-    };
-    events.into_iter().filter(is_own).max_by_key(last_seen)?.note
+    let events = events.inspect_err(|error| tracing::debug!(%error, namespace, "cannot list events"));
+    let (mut events, mut errors) = (events.map(|list| list.items).unwrap_or_default(), HashMap::new());
+    events.sort_by_key(last_seen);
+    for Event { regarding, note, .. } in events {
+        let (Some(object), Some(note)) = (regarding, note) else { continue };
+        let name = object.name.unwrap_or_default();
+        // A Deployment's are in the events of its ReplicaSets, whose names add a hash to its own.
+        let deployment = name.rsplit_once('-').filter(|_| object.kind.as_deref() == Some("ReplicaSet"));
+        errors.extend(deployment.map(|(deployment, _)| (deployment.to_owned(), note.clone())));
+        errors.insert(name, note);
+    }
+    errors
 }

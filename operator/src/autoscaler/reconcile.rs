@@ -1,7 +1,7 @@
 //! One poll of an autoscaler: read the target and the sources, decide, scale and report.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use crd::NatsAutoscaler;
@@ -9,26 +9,32 @@ use crd::conditions::{ConditionType, Reason};
 use crd::nats_autoscaler::status::NatsAutoscalerStatus;
 use futures::future::join_all;
 use k8s_openapi::jiff::Timestamp;
+use kube::core::DeserializeGuard;
 use kube::runtime::controller::Action;
 use kube::runtime::events::Event;
-use kube::{Api, Resource, ResourceExt};
+use kube::runtime::watcher;
+use kube::{Api, ResourceExt};
 use parking_lot::Mutex;
 
+use super::conflict::Others;
 use super::decide::{self, Absence, Known};
 use super::idle::{COST, Survey};
+use super::listing::Listing;
 use super::memory::Memory;
 use super::plan::Plan;
-use super::pods::Shortfall;
+use super::pods::{Refusals, Shortfall};
 use super::report::{self, Outcome};
+use super::siblings::Siblings;
+use super::stale;
 use super::target::{self, Kinds};
-use super::{conflict, stale};
 use crate::attempt;
 use crate::connection::problem::Problem;
 use crate::context::Context;
 use crate::error::Error;
+use crate::metrics::Metrics;
 use crate::sources::read::{self, Link};
 
-/// How long the result of a check for other autoscalers is cached.
+/// How long a listing of other controllers' autoscalers is shared.
 const CONFLICT_AGE_MAX: Duration = Duration::from_secs(30);
 /// The shortest interval between status writes that change only counters.
 pub const NUMBERS_INTERVAL: Duration = Duration::from_secs(30);
@@ -41,6 +47,16 @@ pub struct State {
     pub context: Arc<Context>,
     kinds: Kinds,
     polls: Mutex<HashMap<String, Arc<tokio::sync::Mutex<PollState>>>>,
+    siblings: Mutex<Siblings>,
+    /// By namespace. They end with its last autoscaler.
+    listings: Mutex<HashMap<String, Weak<Listings>>>,
+}
+
+/// What the autoscalers of one namespace share.
+#[derive(Default)]
+struct Listings {
+    others: Listing<Others>,
+    refusals: Refusals,
 }
 
 /// The in-memory state of one autoscaler. After a restart it is rebuilt conservatively.
@@ -52,42 +68,72 @@ struct PollState {
     seen: Option<(Option<i64>, Option<String>)>,
     /// When the next poll is due.
     next: Option<Instant>,
-    conflict: Option<(Instant, Option<String>)>,
+    listings: Arc<Listings>,
     reported: Option<Instant>,
-    /// Namespace, name and sources, for the metrics.
-    metric_labels: Option<(String, String, Vec<String>)>,
+    series: Option<Series>,
+}
+
+/// An autoscaler's metrics, which are removed on drop.
+struct Series {
+    metrics: Metrics,
+    namespace: String,
+    name: String,
+    sources: Vec<String>,
+}
+
+impl Drop for Series {
+    fn drop(&mut self) {
+        let Self { metrics, namespace, name, sources } = &*self;
+        metrics.autoscaling.forget(namespace, name, sources.iter().map(String::as_str));
+        let _ = metrics.ready.remove_label_values(&["NatsAutoscaler", namespace, name]);
+    }
 }
 
 impl State {
     /// An empty state.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Arc<Self> {
-        Arc::new(Self { context, kinds: Kinds::default(), polls: Mutex::default() })
+        let (kinds, polls, siblings, listings) = Default::default();
+        Arc::new(Self { context, kinds, polls, siblings, listings })
     }
 
-    fn poll(&self, uid: &str) -> Arc<tokio::sync::Mutex<PollState>> {
-        Arc::clone(self.polls.lock().entry(uid.to_owned()).or_default())
-    }
-
-    fn forget(&self, poll: &PollState) {
-        let Some((namespace, name, sources)) = &poll.metric_labels else { return };
-        let metrics = &self.context.metrics;
-        metrics.autoscaling.forget(namespace, name, sources.iter().map(String::as_str));
-        let _ = metrics.ready.remove_label_values(&["NatsAutoscaler", namespace, name]);
-    }
-
-    /// Forgets autoscalers that are gone.
-    pub fn prune(&self, present: &[Arc<impl Resource>]) {
-        let mut polls = self.polls.lock();
-        if polls.len() > present.len() {
-            polls.retain(|uid, poll| {
-                let stays = present.iter().any(|object| object.meta().uid.as_deref() == Some(uid));
-                if !stays && let Ok(poll) = poll.try_lock() {
-                    self.forget(&poll);
-                }
-                stays
+    fn poll(&self, uid: &str, namespace: &str) -> Arc<tokio::sync::Mutex<PollState>> {
+        let new = || {
+            let mut all = self.listings.lock();
+            let listings = all.get(namespace).and_then(Weak::upgrade).unwrap_or_else(|| {
+                let listings = Arc::default();
+                all.retain(|_, others| others.strong_count() > 0);
+                all.insert(namespace.to_owned(), Arc::downgrade(&listings));
+                listings
             });
+            Arc::new(PollState { listings, ..PollState::default() }.into())
+        };
+        Arc::clone(self.polls.lock().entry(uid.to_owned()).or_insert_with(new))
+    }
+
+    /// Follows an event of the controller's watch, and forgets the autoscalers that are gone.
+    pub fn update(&self, event: &watcher::Event<DeserializeGuard<NatsAutoscaler>>) {
+        let gone = self.siblings.lock().update(event);
+        for uid in gone {
+            self.polls.lock().remove(&uid);
         }
+    }
+
+    /// Describes another autoscaler of the target, if there is one. Those of other controllers come from a listing that is
+    /// neither older than `age_max` nor than the spec.
+    async fn conflict(
+        &self,
+        own: &NatsAutoscaler,
+        poll: &PollState,
+        age_max: Duration,
+    ) -> Result<Option<String>, Error> {
+        let namespace = own.namespace().ok_or(Error::Incomplete("namespace"))?;
+        let age_max = age_max.min(self.siblings.lock().spec_age(own));
+        let others =
+            poll.listings.others.get(age_max, Box::pin(Others::read(&self.context, &namespace))).await?;
+        let sibling =
+            || Some(format!("NatsAutoscaler `{}`, which is older", self.siblings.lock().older(own)?));
+        Ok(others.find(&own.spec.scale_target_ref).map(str::to_owned).or_else(sibling))
     }
 }
 
@@ -106,7 +152,7 @@ async fn run(cached: &NatsAutoscaler, state: &State) -> Result<Action, Error> {
         return Ok(Action::await_change());
     }
     let uid = cached.uid().ok_or(Error::Incomplete("uid"))?;
-    let poll = state.poll(&uid);
+    let poll = state.poll(&uid, &namespace);
     let mut poll = poll.lock().await;
     // A status write triggers a reconcile too. Sources are polled only when due, or after a change by the user.
     let seen =
@@ -119,19 +165,19 @@ async fn run(cached: &NatsAutoscaler, state: &State) -> Result<Action, Error> {
     }
     // The cached object can be older than the last status write, and events are derived from that status.
     let api: Api<NatsAutoscaler> = Api::namespaced(context.client.clone(), &namespace);
-    let Some(object) = api.get_opt(&cached.name_any()).await? else {
+    let is_same = |live: &NatsAutoscaler| live.metadata.uid.as_ref() == Some(&uid);
+    let live = api.get_opt(&cached.name_any()).await?.filter(is_same);
+    let Some(object) = live.filter(|live| live.metadata.deletion_timestamp.is_none()) else {
+        // The watch may have shown the deletion before this reconcile added its state.
+        state.polls.lock().remove(&uid);
         return Ok(Action::await_change());
     };
-    if object.metadata.deletion_timestamp.is_some() || object.uid() != Some(uid) {
-        return Ok(Action::await_change());
-    }
     if poll.seen.as_ref().is_none_or(|before| before.0 != seen.0) {
-        // The sources and the target's other autoscalers may have changed.
-        state.forget(&poll);
+        // The sources may have changed.
         let sources = object.spec.sources.iter().map(|source| source.describe()).collect();
-        poll.metric_labels = Some((namespace.clone(), object.name_any(), sources));
+        poll.series =
+            Some(Series { metrics: context.metrics.clone(), namespace, name: object.name_any(), sources });
         poll.links.clear();
-        poll.conflict = None;
     }
     poll.seen = Some(seen);
     let now = Timestamp::now();
@@ -178,18 +224,15 @@ async fn poll_and_write(
         }
     };
     outcome.current = Some(found.wanted);
-    outcome.shortfall =
-        Box::pin(Shortfall::read(&context.client, &namespace, &reference.name, &found, now)).await;
-    if poll.conflict.as_ref().is_none_or(|(at, _)| at.elapsed() >= CONFLICT_AGE_MAX) {
-        poll.conflict = Some((Instant::now(), conflict::find(context, object).await?));
-    }
-    outcome.conflict = poll.conflict.as_ref().and_then(|(_, other)| other.clone());
+    let (names, refusals) = ((&*namespace, &*reference.name), &poll.listings.refusals);
+    outcome.shortfall = Box::pin(Shortfall::read(&context.client, names, &found, refusals, now)).await;
+    outcome.conflict = state.conflict(object, poll, CONFLICT_AGE_MAX).await?;
 
     read_and_decide(context, (object, &found), plan, poll, (now, outcome)).await?;
     if outcome.conflict.is_some() || object.paused() {
         return Ok(());
     }
-    scale(context, (object, &found), plan, poll, (now, outcome)).await
+    scale(state, (object, &found), plan, poll, (now, outcome)).await
 }
 
 /// Reads the sources, and decides the target's replicas.
@@ -248,12 +291,13 @@ async fn read_and_decide(
 
 /// Sets the target's replicas as decided, as far as running jobs allow.
 async fn scale(
-    context: &Context,
+    state: &State,
     (object, found): (&NatsAutoscaler, &target::Target),
     plan: &Plan,
     poll: &mut PollState,
     (now, outcome): (Timestamp, &mut Outcome),
 ) -> Result<(), Error> {
+    let context = &*state.context;
     let Some(decision) = &mut outcome.decision else { return Ok(()) };
     let (running, mut survey) = (decide::running(&outcome.sources), Survey::default());
     if decision.desired < found.wanted && Survey::is_needed(object, running) {
@@ -266,8 +310,7 @@ async fn scale(
         return Ok(());
     }
     // Another autoscaler may have appeared since the cached check.
-    poll.conflict = Some((Instant::now(), conflict::find(context, object).await?));
-    outcome.conflict = poll.conflict.as_ref().and_then(|(_, other)| other.clone());
+    outcome.conflict = state.conflict(object, poll, Duration::ZERO).await?;
     if outcome.conflict.is_some() {
         return Ok(());
     }

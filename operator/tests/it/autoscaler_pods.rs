@@ -15,8 +15,8 @@ use crate::jetstream::delete;
 use crate::support::until;
 use crate::support::world::World;
 
-/// Gives a pod of the target this status. Its scheduling gate keeps the kubelet away.
-async fn set_pod(world: &World, name: &str, status: Value) {
+/// A pod of the target. Its scheduling gate keeps the kubelet away.
+pub(super) fn gated_pod(name: &str) -> Value {
     let pod = json!({
         "serviceAccountName": "demo", "automountServiceAccountToken": false, "terminationGracePeriodSeconds": 0,
         "schedulingGates": [{ "name": "test" }],
@@ -26,9 +26,13 @@ async fn set_pod(world: &World, name: &str, status: Value) {
         } }],
     });
     let metadata = json!({ "name": name, "labels": { "app": "workers" } });
-    let pod = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": pod });
+    json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": pod })
+}
+
+/// Gives such a pod this status.
+async fn set_pod(world: &World, name: &str, status: Value) {
     let pods = world.api::<Pod>();
-    pods.patch(name, &PatchParams::apply("person"), &Patch::Apply(pod)).await.unwrap();
+    pods.patch(name, &PatchParams::apply("person"), &Patch::Apply(gated_pod(name))).await.unwrap();
     pods.patch_status(name, &PatchParams::default(), &Patch::Merge(json!({ "status": status })))
         .await
         .unwrap();

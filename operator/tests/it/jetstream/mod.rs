@@ -3,6 +3,7 @@
 pub(crate) mod causes;
 mod defaults;
 mod faults;
+mod growth;
 mod killed;
 mod lifecycle;
 mod nack;

@@ -27,7 +27,11 @@ use crate::support::broker::{Broker, Person};
 use crate::support::world::{World, settings};
 use crate::support::{apiserver, until};
 
-async fn create<K: operator::kubernetes::writer::Object>(world: &World, name: String, spec: Value) {
+pub(super) async fn create<K: operator::kubernetes::writer::Object>(
+    world: &World,
+    name: String,
+    spec: Value,
+) {
     let object = json!({
         "apiVersion": K::api_version(&()), "kind": K::kind(&()), "metadata": { "name": name }, "spec": spec,
     });
@@ -60,11 +64,11 @@ async fn served(world: &World, wanted: impl Fn(&str) -> bool) -> f64 {
     counts.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
 }
 
-fn http_request(path: &str) -> hyper::Request<Vec<u8>> {
+pub(super) fn http_request(path: &str) -> hyper::Request<Vec<u8>> {
     hyper::Request::get(path).body(Vec::new()).unwrap()
 }
 
-fn resident_mebibytes(process: u32) -> u64 {
+pub(super) fn resident_mebibytes(process: u32) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{process}/status")).unwrap();
     let line = status.lines().find(|line| line.starts_with("VmRSS:")).unwrap();
     line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() / 1024
@@ -214,10 +218,10 @@ fn numbers() -> (usize, usize) {
 }
 
 /// The kubeconfig and the reserved port of an operator process.
-type Guards = (tempfile::TempDir, tokio::net::TcpSocket);
+pub(super) type Guards = (tempfile::TempDir, tokio::net::TcpSocket);
 
 /// An operator in a process of its own, its guards, and the address of its metrics.
-fn operator_apart(server: &Apiserver, world: &World) -> (Child, Guards, SocketAddr) {
+pub(super) fn operator_apart(server: &Apiserver, world: &World) -> (Child, Guards, SocketAddr) {
     let (reserved, figures) = crate::support::reserve_port("127.0.0.1");
     let folder = tempfile::TempDir::new().unwrap();
     let kubeconfig = folder.path().join("kubeconfig");
@@ -235,12 +239,18 @@ fn operator_apart(server: &Apiserver, world: &World) -> (Child, Guards, SocketAd
     (operator, (folder, reserved), figures)
 }
 
-/// Streams and consumers that an operator has looked at and found ready.
-async fn seen_ready(figures: SocketAddr) -> Option<usize> {
+/// The metrics of an operator process.
+pub(super) async fn scrape(figures: SocketAddr) -> Option<String> {
     let mut socket = TcpStream::connect(figures).await.ok()?;
     socket.write_all(b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await.ok()?;
     let mut answer = String::new();
     socket.read_to_string(&mut answer).await.ok()?;
+    Some(answer)
+}
+
+/// Streams and consumers that an operator has looked at and found ready.
+async fn seen_ready(figures: SocketAddr) -> Option<usize> {
+    let answer = scrape(figures).await?;
     let is_ready = |line: &&str| {
         line.starts_with("natsop_object_ready{")
             && line.ends_with(" 1")
