@@ -91,9 +91,9 @@ impl Rig<'_> {
             return Ok(Vec::new());
         }
         delete(&mut self.control)?;
-        // Each of the two consumers takes this many jobs, and the whole backlog remains.
-        let (mut table, sample) = (Table::default(), self.settings.messages);
-        self.backlog = 1 + sample..1 + (2 + BURST_FACTOR) * sample;
+        // Each of the two consumers takes this many jobs, and the whole backlog remains. Many more subjects would not fit.
+        let (mut table, sample) = (Table::default(), self.settings.messages.div_ceil(4));
+        self.backlog = 1 + sample..1 + 2 * sample + BURST_FACTOR * self.settings.messages;
         fill(&mut self.control, self.backlog.end - 1, |number| subject(number + 1))?;
 
         create(&mut self.control, None)?;
