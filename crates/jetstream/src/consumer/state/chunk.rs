@@ -11,8 +11,12 @@ const LISTED_MAX: usize = BITMAP_BYTES / size_of::<u16>();
 #[derive(Debug, Clone)]
 pub(super) enum Chunk {
     List(Vec<u16>),
-    /// The words, and the number of members.
-    Bitmap(Box<[u64]>, usize),
+    /// `start` is the first word with a member, so that taking the members in order searches each word once.
+    Bitmap {
+        words: Box<[u64]>,
+        len: u32,
+        start: u16,
+    },
     /// The first and last member of each run.
     Runs(Vec<(u16, u16)>),
 }
@@ -35,23 +39,48 @@ impl Chunk {
         }
         let mut words = vec![0u64; BITMAP_BYTES / size_of::<u64>()].into_boxed_slice();
         self.words(0).for_each(|(number, bits)| words[number as usize] |= bits);
-        Self::Bitmap(words, len)
+        Self::Bitmap { start: first_used(&words, 0).unwrap_or(0), words, len: len as u32 }
     }
 
     pub(super) fn bytes(&self) -> usize {
         let members = match self {
             Self::List(list) => list.capacity() * size_of::<u16>(),
-            Self::Bitmap(..) => BITMAP_BYTES,
+            Self::Bitmap { .. } => BITMAP_BYTES,
             Self::Runs(runs) => runs.capacity() * size_of::<(u16, u16)>(),
         };
         members + CHUNK_OVERHEAD_BYTES
+    }
+
+    #[inline]
+    pub(super) fn contains(&self, offset: u16) -> bool {
+        match self {
+            Self::Bitmap { words, .. } => words[usize::from(offset / 64)] >> (offset % 64) & 1 == 1,
+            _ => self.first_from(offset) == Some(offset),
+        }
+    }
+
+    /// The lowest member that is not below this offset.
+    #[inline]
+    pub(super) fn first_from(&self, offset: u16) -> Option<u16> {
+        match self {
+            Self::List(list) => list.get(list.partition_point(|own| *own < offset)).copied(),
+            Self::Runs(runs) => Some(runs.get(runs.partition_point(|run| run.1 < offset))?.0.max(offset)),
+            Self::Bitmap { words, start, .. } => {
+                let (number, bits) = match words[usize::from(offset / 64)] & u64::MAX << (offset % 64) {
+                    0 => first_used(words, (offset / 64 + 1).max(*start))
+                        .map(|at| (at, words[usize::from(at)]))?,
+                    bits => (offset / 64, bits),
+                };
+                Some(number * 64 + bits.trailing_zeros() as u16)
+            }
+        }
     }
 
     /// Ascending bitmaps of 64 offsets, each with its number, which may repeat. The first may have members before `first`.
     pub(super) fn words(&self, first: u16) -> impl Iterator<Item = (u64, u64)> {
         let (list, words, runs): (&[u16], &[u64], &[(u16, u16)]) = match self {
             Self::List(list) => (&list[list.partition_point(|own| *own < first)..], &[], &[]),
-            Self::Bitmap(words, _) => (&[], &words[usize::from(first / 64)..], &[]),
+            Self::Bitmap { words, .. } => (&[], &words[usize::from(first / 64)..], &[]),
             Self::Runs(runs) => (&[], &[], &runs[runs.partition_point(|run| run.1 < first)..]),
         };
         let runs = runs.iter().flat_map(move |run| {
@@ -88,16 +117,23 @@ impl Chunk {
                     *self = self.without_runs(LISTED_MAX + 1);
                 }
             }
-            Self::Bitmap(words, len) => {
+            Self::Bitmap { words, len, start } => {
                 let (word, bit) = (&mut words[usize::from(offset / 64)], 1 << (offset % 64));
                 *word ^= bit;
                 *len = if *word & bit == 0 { *len - 1 } else { *len + 1 };
-                if *len == LISTED_MAX / 2 {
+                *start = first_used(words, (offset / 64).min(*start)).unwrap_or(0);
+                if *len as usize == LISTED_MAX / 2 {
                     *self = self.without_runs(LISTED_MAX / 2);
                 }
             }
         }
     }
+}
+
+/// The number of the first word from this one on that has a member.
+#[inline]
+fn first_used(words: &[u64], from: u16) -> Option<u16> {
+    words[usize::from(from)..].iter().position(|bits| *bits != 0).map(|at| from + at as u16)
 }
 
 /// The bits from `first` to `last` in the word with this number, which must have some of them.

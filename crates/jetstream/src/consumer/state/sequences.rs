@@ -62,8 +62,29 @@ impl Chunks {
         })
     }
 
-    fn count(&self, first: u64, last: u64) -> usize {
-        self.words(first, last).map(|(_, bits)| bits.count_ones() as usize).sum()
+    fn contains(&self, sequence: u64) -> bool {
+        sequence > self.floor
+            && self.by_key.get(&(sequence >> CHUNK_BITS)).is_some_and(|chunk| chunk.contains(sequence as u16))
+    }
+
+    fn first_from(&self, sequence: u64) -> Option<u64> {
+        let lowest = self.floor.checked_add(1)?.max(sequence);
+        self.by_key.range(lowest >> CHUNK_BITS..).find_map(|(key, chunk)| {
+            let start = key << CHUNK_BITS;
+            Some(start + u64::from(chunk.first_from(lowest.saturating_sub(start) as u16)?))
+        })
+    }
+}
+
+/// The number of a list's members below a sequence. Most questions are about an end, which spares the cache misses of a search.
+#[inline]
+fn position(list: &VecDeque<u64>, sequence: u64) -> usize {
+    if list.front().is_none_or(|first| sequence <= *first) {
+        0
+    } else if list.back().is_some_and(|last| *last < sequence) {
+        list.len()
+    } else {
+        list.partition_point(|own| *own < sequence)
     }
 }
 
@@ -128,14 +149,23 @@ impl Sequences {
 
     #[inline]
     pub(crate) fn first(&self) -> Option<u64> {
-        if let Self::List(list) = self { list.front().copied() } else { self.iter().next() }
+        if let Self::List(list) = self { list.front().copied() } else { self.first_from(0) }
+    }
+
+    /// The lowest member that is not below this sequence.
+    #[inline]
+    pub(crate) fn first_from(&self, sequence: u64) -> Option<u64> {
+        match self {
+            Self::List(list) => list.get(position(list, sequence)).copied(),
+            Self::Compressed(chunks) => chunks.first_from(sequence),
+        }
     }
 
     #[inline]
     pub(crate) fn contains(&self, sequence: u64) -> bool {
         match self {
-            Self::List(list) => !list.is_empty() && list.binary_search(&sequence).is_ok(),
-            Self::Compressed(chunks) => chunks.count(sequence, sequence) > 0,
+            Self::List(list) => list.get(position(list, sequence)) == Some(&sequence),
+            Self::Compressed(chunks) => chunks.contains(sequence),
         }
     }
 
@@ -155,7 +185,7 @@ impl Sequences {
     /// The members within the bounds as ascending bitmaps of 64 sequences, each with its number, which may repeat.
     fn words(&self, first: u64, last: u64) -> impl Iterator<Item = (u64, u64)> {
         let (listed, compressed) = match self {
-            Self::List(list) => (Some(list.range(list.partition_point(|own| *own < first)..)), None),
+            Self::List(list) => (Some(list.range(position(list, first)..)), None),
             Self::Compressed(chunks) => (None, Some(chunks.words(first, last))),
         };
         let listed = listed.into_iter().flatten().take_while(move |own| **own <= last);
@@ -170,9 +200,7 @@ impl Sequences {
             Self::List(list) => {
                 return list.binary_search(&sequence).map_err(|at| list.insert(at, sequence)).is_err();
             }
-            Self::Compressed(own) if sequence <= own.floor || own.count(sequence, sequence) > 0 => {
-                return false;
-            }
+            Self::Compressed(own) if sequence <= own.floor || own.contains(sequence) => return false,
             Self::Compressed(chunks) => chunks.toggle(sequence, true),
         }
         true
@@ -204,7 +232,7 @@ impl Sequences {
             return false;
         }
         match self {
-            Self::List(list) => _ = list.remove(list.partition_point(|own| *own < sequence)),
+            Self::List(list) => _ = list.remove(position(list, sequence)),
             Self::Compressed(chunks) => chunks.toggle(sequence, false),
         }
         self.shrink();
@@ -215,7 +243,8 @@ impl Sequences {
         match self {
             Self::List(list) => drop(list.drain(..list.partition_point(|own| *own <= last))),
             Self::Compressed(own) => {
-                (own.len, own.floor) = (own.len - own.count(0, last), own.floor.max(last));
+                own.len -= own.words(0, last).map(|(_, bits)| bits.count_ones() as usize).sum::<usize>();
+                own.floor = own.floor.max(last);
                 let passed = own.by_key.extract_if(..last >> CHUNK_BITS, |_, _| true);
                 own.bytes -= passed.map(|(_, chunk)| chunk.bytes()).sum::<usize>();
             }
@@ -377,6 +406,7 @@ mod tests {
             if let Sequences::Compressed(own) = &set {
                 assert_eq!(own.bytes, own.by_key.values().map(Chunk::bytes).sum::<usize>());
             }
+            assert_eq!(set.first_from(sequence), model.range(sequence..).next().copied());
             assert!(set.range(sequence..=sequence + 70).eq(model.range(sequence..=sequence + 70).copied()));
         }
         set.remove_up_to(u64::MAX);
@@ -395,10 +425,32 @@ mod tests {
             }
             let [mut compact, plain] = sets;
             assert!(compact == plain && compact.len() == plain.len());
+            for from in (0..310_000).step_by(997) {
+                let next = plain.range(from..=u64::MAX).next();
+                assert_eq!([compact.first_from(from), plain.first_from(from)], [next; 2]);
+                assert_eq!([compact.contains(from), plain.contains(from)], [next == Some(from); 2]);
+            }
             let before = compact.bytes();
             compact.remove_up_to(140_000);
             assert!(compact.bytes() < before * 2 / 3);
         }
+    }
+
+    #[test]
+    fn the_search_for_the_first_member_begins_at_its_word() {
+        let mut set = Sequences::from_iter(1..1 << CHUNK_BITS);
+        let start = |set: &Sequences| match set {
+            Sequences::Compressed(own) if let Chunk::Bitmap { start, .. } = own.by_key[&0] => {
+                u64::from(start)
+            }
+            other => panic!("{other:?} is no bitmap"),
+        };
+        for taken in 1..60_000 {
+            set.remove(taken);
+            assert_eq!((set.first(), start(&set)), (Some(taken + 1), (taken + 1) / 64));
+        }
+        set.insert(70);
+        assert_eq!((set.first(), set.first_from(71), start(&set)), (Some(70), Some(60_000), 1));
     }
 
     #[test]
