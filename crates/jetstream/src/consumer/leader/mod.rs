@@ -152,7 +152,7 @@ impl Leader {
     }
 
     /// The unfinished jobs of a subject's key, if its rule limits them.
-    pub(crate) fn backlog(&self, subject: &[u8]) -> Option<Backlog<'_>> {
+    pub(crate) fn backlog<'a>(&'a self, subject: &'a [u8]) -> Option<Backlog<'a>> {
         self.working.scheduler()?.backlog(subject)
     }
 

@@ -1,5 +1,6 @@
 //! Counts a key's unfinished jobs for the `backlog` of its rule, from the moment at which the stream accepts them.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ const COUNT_WAIT: Duration = Duration::from_secs(1);
 /// The unfinished jobs of a key that has a limit.
 #[derive(Debug)]
 pub(crate) struct Backlog<'a> {
-    pub(crate) key: Vec<u8>,
+    pub(crate) key: Cow<'a, [u8]>,
     pub(crate) jobs: usize,
     pub(crate) limit: usize,
     /// The text of its rule.
@@ -54,13 +55,13 @@ impl Scheduler {
     }
 
     /// `None` unless the subject's key has a limit.
-    pub(crate) fn backlog(&self, subject: &[u8]) -> Option<Backlog<'_>> {
+    pub(crate) fn backlog<'a>(&'a self, subject: &'a [u8]) -> Option<Backlog<'a>> {
         let (name, policy) = (self.name_of(subject)?, &self.shares.policy);
         let share = self.shares.by_key.get(&Key::of_name(&name));
         let rule = policy.rule_at(share.map_or_else(|| policy.position(&name), |share| share.rule));
         Some(Backlog {
             limit: rule.backlog? as usize,
-            key: name.into_owned(),
+            key: name,
             jobs: share.map_or(0, |share| share.len()),
             rule: &rule.text,
             is_counting: self.arrivals.counts_until.is_some(),
@@ -69,7 +70,7 @@ impl Scheduler {
 
     /// Counts a proposed message until the consumer has read it.
     pub(crate) fn expect(&mut self, sequence: u64, subject: &[u8]) {
-        let Some(Backlog { key: name, .. }) = self.backlog(subject) else { return };
+        let Some(name) = self.backlog(subject).and_then(|_| self.name_of(subject)) else { return };
         let key = Key::of_name(&name);
         self.shares.open(key, || name.into());
         self.shares.change(key, |share| share.arriving += 1);

@@ -188,11 +188,12 @@ impl Scheduler {
             (Some((_, JobState::Absent)), _) | (None, None) => {}
             (Some(_), _) => self.shift(job, to.is_pending().then_some(to)),
             (None, Some(source)) => {
+                let keys = self.keys(source);
                 if to.is_pending() || to == JobState::Parked && self.unread > Unread::Parked(job) {
-                    self.add(job, to, source);
+                    self.add(job, to, keys, source.subject);
                 }
                 if from == JobState::Parked {
-                    self.remove_parked(job, self.keys(source));
+                    self.remove_parked(job, keys);
                 }
             }
         }
@@ -202,15 +203,13 @@ impl Scheduler {
     pub(super) fn add_unread(&mut self, job: u64, state: JobState, source: Option<Source<'_>>) {
         self.has_gaps |= source.is_none_or(|own| own.subject.is_empty());
         if let Some(source) = source.filter(|_| !self.active.contains_key(&job)) {
-            self.add(job, state, source);
+            self.add(job, state, self.keys(source), source.subject);
         }
         self.unread.pass(job);
     }
 
-    fn add(&mut self, job: u64, state: JobState, source: Source<'_>) {
-        let keys = self.keys(source);
-        let name =
-            || self.fairness.as_ref().map(|form| name_of(form, source.subject).into()).unwrap_or_default();
+    fn add(&mut self, job: u64, state: JobState, keys: Keys, subject: &[u8]) {
+        let name = || self.fairness.as_ref().map(|form| name_of(form, subject).into()).unwrap_or_default();
         self.shares.open(keys.share, name);
         if state == JobState::Parked && self.fairness.is_none() && self.lanes.is_busy(keys.lane) {
             self.hold_with(job, keys);

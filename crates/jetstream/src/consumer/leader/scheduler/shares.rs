@@ -21,7 +21,7 @@ use crate::consumer::state::rules::Rules;
 /// A key starts a job only while it has fewer than this many for each that `max_ack_pending` still allows.
 const ATTEMPTS_PER_FREE: usize = 9;
 /// The memory of a place in the order of turns, of a timer, and of a key's entry in the names.
-const PLACE_BYTES: usize = 56;
+const PLACE_BYTES: usize = 48;
 const TIMER_BYTES: usize = 32;
 const NAME_BYTES: usize = 48;
 /// The nanoseconds in a unit of [`Share::usage`]. With it, the usage lasts for millennia of work.
@@ -45,8 +45,10 @@ pub(crate) enum Offer {
     FirstBesideRetries,
 }
 
+const OFFERS: [Offer; 3] = [Offer::Retry, Offer::First, Offer::FirstBesideRetries];
+
 /// A key's place in the order of turns. The lowest goes first.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
     priority: Reverse<i16>,
     running_per_weight: u32,
@@ -114,7 +116,8 @@ pub(super) struct Shares {
     pub(super) policy: Policy,
     pub(super) by_key: HashMap<Key, Box<Share>>,
     pub(super) names: BTreeSet<Arc<[u8]>>,
-    order: BTreeSet<(Offer, Place)>,
+    /// The keys that may start a job, for each [`Offer`].
+    orders: [BTreeSet<Place>; 3],
     /// The keys that wait for their token bucket.
     timers: BTreeSet<(Timestamp, Key)>,
     /// For each priority, the usage of the key that has last got a worker. A key that returns begins there.
@@ -139,12 +142,14 @@ impl Shares {
 
     /// Keeps the jobs and the token buckets. All keys begin with the same usage.
     pub(super) fn set_policy(&mut self, policy: Policy) {
-        (self.policy, self.order, self.usage_floors) = (policy, BTreeSet::new(), BTreeMap::new());
+        (self.policy, self.orders, self.usage_floors) = (policy, Default::default(), BTreeMap::new());
         for key in Vec::from_iter(self.by_key.keys().copied()) {
             if let Some(share) = self.by_key.get_mut(&key) {
                 self.policy.assign(share);
                 (share.usage, share.used_at) = (0, self.now);
-                self.order.extend(self.policy.place(key, share));
+                if let Some((offer, place)) = self.policy.place(key, share) {
+                    self.orders[offer as usize].insert(place);
+                }
             }
             self.change(key, |_| ());
         }
@@ -155,9 +160,13 @@ impl Shares {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        let entries = self.order.len() * PLACE_BYTES + self.timers.len() * TIMER_BYTES;
+        let entries = self.offers() * PLACE_BYTES + self.timers.len() * TIMER_BYTES;
         let keys = self.by_key.allocation_size() + self.by_key.len() * (size_of::<Share>() + NAME_BYTES);
         keys + entries + self.share_bytes
+    }
+
+    fn offers(&self) -> usize {
+        self.orders.iter().map(BTreeSet::len).sum()
     }
 
     pub(super) fn first_timer(&self) -> Option<Timestamp> {
@@ -166,32 +175,28 @@ impl Shares {
 
     /// Returns true if a key has got a token.
     pub(super) fn advance(&mut self, now: Timestamp) -> bool {
-        let offers = self.order.len();
+        let offers = self.offers();
         self.now = now;
         while let Some((_, key)) = self.timers.first().copied().filter(|(at, _)| *at <= now) {
             self.change(key, |_| ());
         }
-        self.order.len() > offers
+        self.offers() > offers
     }
 
     /// The highest offer that a key has.
     pub(super) fn last_offer(&self) -> Option<Offer> {
-        self.order.last().map(|(offer, _)| *offer)
+        OFFERS.into_iter().rfind(|offer| !self.orders[*offer as usize].is_empty())
     }
 
     /// The job of the key whose turn it is, among the offers up to `allowed`, if `free` more jobs may run.
     pub(super) fn next(&self, allowed: Offer, free: usize) -> Option<Next> {
-        let first_with = |offer: Offer| {
-            let start = (offer, Place { priority: Reverse(i16::MAX), ..Place::default() });
-            let places = self.order.range(start..).take_while(|own| own.0 == offer);
-            let mut shares = places.filter_map(|(_, place)| Some((place, self.by_key.get(&place.key)?)));
+        let firsts = self.orders[..=allowed as usize].iter().filter(|_| free > 0).filter_map(|order| {
+            let mut shares = order.iter().filter_map(|place| Some((place, self.by_key.get(&place.key)?)));
             shares.find(|(_, share)| share.in_attempt() < free.saturating_mul(ATTEMPTS_PER_FREE))
-        };
-        let offers = [Offer::Retry, Offer::First, Offer::FirstBesideRetries].into_iter();
-        let firsts = offers.filter(|offer| *offer <= allowed && free > 0).filter_map(first_with);
+        });
         let (place, share) = firsts.min_by_key(|(place, _)| *place)?;
         // A replayed job has had its wait.
-        let parked = || share.ready.range(ALIAS..=u64::MAX).next().or_else(|| share.ready.first());
+        let parked = || share.ready.first_from(ALIAS).or_else(|| share.ready.first());
         share.due.first().map(Next::Retry).or_else(|| Some(Next::Parked(parked()?, place.key)))
     }
 
@@ -267,8 +272,8 @@ impl Shares {
         }
         let new_place = policy.place(key, share);
         if place != new_place {
-            place.iter().for_each(|place| _ = self.order.remove(place));
-            self.order.extend(new_place);
+            place.into_iter().for_each(|(offer, place)| _ = self.orders[offer as usize].remove(&place));
+            new_place.into_iter().for_each(|(offer, place)| _ = self.orders[offer as usize].insert(place));
         }
         let is_unused = share.len() == 0 && timer.is_none() && !share.is_named;
         let after = if is_unused { [0; 4] } else { totals(share) };

@@ -22,7 +22,7 @@ impl Unread {
             }
         }
         let Self::Parked(from) = *self else { return None };
-        let next = state.parked.range(from..=u64::MAX).next();
+        let next = state.parked.first_from(from);
         if next.is_none() {
             *self = Self::Nothing;
         }
