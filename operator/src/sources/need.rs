@@ -332,7 +332,7 @@ fn consumer(
         return Some(Need { replicas, obstacle, is_urgent, active, useful, ..idle });
     }
     if let Some(target) = &settings.backlog_per_replica {
-        let counted = if target.count == Count::Pending { pending } else { backlog };
+        let counted = if target.count == Count::Pending { pending } else { backlog } - queue.stopped as i64;
         let replicas = float(counted) / float(target.target.max(1));
         return Some(Need { replicas, active, value: counted, useful, ..idle });
     }
@@ -503,6 +503,17 @@ mod tests {
             *paused = true;
         }
         assert_eq!((ask(&paused).replicas, ask(&paused).active), (0.0, false));
+    }
+
+    #[test]
+    fn jobs_that_no_free_worker_could_get_are_no_backlog() {
+        let replicas = |available: u64| {
+            let health = json!({"jobs": {"available": {"count": available}}});
+            let info = json!({"num_pending": 1000, "num_ack_pending": 10, "health": health});
+            let sample = Sample::of_consumer(&serde_json::from_value(info).unwrap());
+            need(&backlog(), &mut Track::default(), &reading(0, sample), Size::of(1)).unwrap().replicas
+        };
+        assert_eq!([0, 20, 1000].map(replicas), [1.0, 3.0, 101.0]);
     }
 
     #[test]
