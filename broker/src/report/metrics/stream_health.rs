@@ -56,7 +56,7 @@ const CONSUMER: [Series; 12] = [
     (
         "unknown_jobs",
         "gauge",
-        "Messages that an earlier leader has delivered, and which run or wait for a retry",
+        "Unacknowledged messages whose worker has disconnected, or that an earlier leader has delivered",
         |own| Some(own.jobs.as_ref()?.unknown as f64),
     ),
     ("oldest_waiting_seconds", "gauge", "Age of the oldest message that was never delivered", |own| {
