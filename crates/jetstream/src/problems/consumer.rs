@@ -195,6 +195,8 @@ mod tests {
         let none = KeyFacts::default;
         for (idle_workers, jobs, keys, expected, remedy) in [
             (0, json!({}), none(), Kind::FallingBehind, "Add workers."),
+            (0, json!({"available": {"count": 1}}), none(), Kind::FallingBehind, "Add workers."),
+            (0, json!({"available": {"count": 0}}), none(), Kind::FallingBehind, "No job waits for a worker"),
             (2, json!({}), none(), Kind::FallingBehind, "Workers are asking"),
             (
                 0,

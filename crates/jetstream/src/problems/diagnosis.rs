@@ -147,6 +147,9 @@ impl Situation<'_> {
             _ if self.info.num_waiting > 0 => {
                 "Workers are asking for messages, so look for jobs that fail or wait for their key".into()
             }
+            _ if self.jobs.available.is_some_and(|own| own.count == 0) => {
+                "No job waits for a worker, so look for jobs that fail or wait for their key".into()
+            }
             Some(KeyCount { name, count, total, .. }) => format!(
                 "The key {name:?} has {count} of the {total} running jobs. Add workers, or keep some for the other keys with {}",
                 suggest(name, &format!("running={}", total / 2))
