@@ -1,4 +1,4 @@
-// Overwriting and watching the keys of a bucket.
+// Overwriting, updating and watching the keys of a bucket.
 
 package main
 
@@ -74,15 +74,40 @@ func overwriteKeys(o options) error {
 	})
 }
 
-// watchKeys has each client open a watch, read its initial values and close it, repeatedly.
-func watchKeys(o options) error {
+// updateKeys has each client replace the value of its own key, on the condition that it is the one it wrote last.
+func updateKeys(o options) error {
+	buckets, err := o.openBuckets()
+	if err != nil {
+		return err
+	}
+	revisions := make([]uint64, o.clients)
+	noise()
+	return measure(func() (result, error) {
+		return repeat(o.clients, o.duration, func(client, number int) (err error) {
+			revisions[client], err = buckets[client].Update(ctx, key(client), o.payload(number), revisions[client])
+			return err
+		})
+	})
+}
+
+// openBuckets opens the bucket on a connection for each client.
+func (o options) openBuckets() ([]jetstream.KeyValue, error) {
 	var buckets []jetstream.KeyValue
 	for _, js := range o.connectAll() {
 		bucket, err := js.KeyValue(ctx, o.stream)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		buckets = append(buckets, bucket)
+	}
+	return buckets, nil
+}
+
+// watchKeys has each client open a watch, read its initial values and close it, repeatedly.
+func watchKeys(o options) error {
+	buckets, err := o.openBuckets()
+	if err != nil {
+		return err
 	}
 	noise()
 	return measure(func() (result, error) {

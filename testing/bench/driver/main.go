@@ -30,6 +30,7 @@ var steps = map[string]func(options) error{
 	"object-get":    getObject,
 	"bucket":        createBucket,
 	"kv-overwrite":  overwriteKeys,
+	"kv-update":     updateKeys,
 	"kv-watch":      watchKeys,
 	"read-entities": readEntities,
 	"read-rare":     readRare,

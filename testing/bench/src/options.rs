@@ -95,8 +95,9 @@ Groups and their cases (default: all but mqtt5, disk, steady, scale, readings an
   cluster    r3-publish-1-synced r3-publish-256 r3-publish-4000 r3-fetch r3-work-queue r3-kv-put-256
              r3-kv-get-1 r3-kv-get-256 r3-consumers-100 r3-leader-killed r3-leader-paused r3-busy-cpu r3-streams
              r3-catch-up r3-keys-fetch r3-keys-workers r3-keys-election r3-fair-cost r3-fair-burst
-  workloads  large-r1 large-r3 object-r3 latency-alone latency-mixed publishers-48 publisher-memory
-             workers-32 workers-32-confirmed jobs-100 declare kv-watches events kv-overwrite json-s2
+  workloads  large-r1 large-r3 object-r3 latency-alone latency-mixed publishers-1 publishers-32
+             publishers-64-r1 kv-updates-32 publishers-48 publisher-memory workers-32
+             workers-32-confirmed jobs-100 declare kv-watches events kv-overwrite json-s2
              service, and deliver-16k js-acks js-interior from above
   mqtt5      mqtt5-qos0 mqtt5-qos1-100 mqtt5-connections
   disk       write-1k-r1 write-1k-r3 write-events write-32k-encrypted write-32k-r3 publishers-8-r1

@@ -388,7 +388,7 @@ fn long_compare_measures_every_steady_case() {
 
 #[test]
 fn compare_counts_the_wake_ups_of_waiting_clients() {
-    let cases = "publisher-memory,publishers-8-r1,workers-32,workers-32-confirmed,jobs-100,declare";
+    let cases = "publishers-32,kv-updates-32,publisher-memory,publishers-8-r1,workers-32,workers-32-confirmed,jobs-100,declare";
     let results = compare_workloads("", cases, "");
     cases.split(',').for_each(|case| assert_measured(&results, case, &["rate", "wake-ups each"]));
     assert_measured(&results, "publishers-8-r1", &["times the rate of one"]);

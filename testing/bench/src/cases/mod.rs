@@ -251,12 +251,16 @@ pub(crate) const CLUSTER: [(&str, Case); 19] = [
 ];
 
 /// Application workloads by name, in the order of the table.
-pub(crate) const WORKLOADS: [(&str, Case); 16] = [
+pub(crate) const WORKLOADS: [(&str, Case); 20] = [
     ("large-r1", Case::Workload(Workload::Large { replicas: 1 })),
     ("large-r3", Case::Workload(Workload::Large { replicas: 3 })),
     ("object-r3", Case::Workload(Workload::Object)),
     ("latency-alone", Case::Workload(Workload::Latency { is_mixed: false })),
     ("latency-mixed", Case::Workload(Workload::Latency { is_mixed: true })),
+    ("publishers-1", Case::Workload(Workload::Waiting { replicas: 3, clients: 1 })),
+    ("publishers-32", Case::Workload(Workload::Waiting { replicas: 3, clients: 32 })),
+    ("publishers-64-r1", Case::Workload(Workload::Waiting { replicas: 1, clients: 64 })),
+    ("kv-updates-32", Case::Workload(Workload::Updates)),
     ("publishers-48", Case::Workload(Workload::Publishers)),
     ("publisher-memory", Case::Workload(Workload::MemoryPublisher)),
     ("workers-32", Case::Workload(Workload::Workers { is_confirmed: false })),

@@ -88,6 +88,19 @@ pub(super) fn publishers(rig: &Rig<'_>, settings: &Settings) -> Result<Vec<Measu
     timed(rig, settings, &step)
 }
 
+/// Waiting publishers that share one stream.
+pub(super) fn waiting(rig: &Rig<'_>, settings: &Settings, clients: u32) -> Result<Vec<Measure>> {
+    rig.create_stream(json!({"name": "SHARED0"}), 0)?;
+    timed(rig, settings, &format!("publish-acked -stream SHARED -clients {clients} -size 256"))
+}
+
+/// Each client replaces the value of its key by compare-and-set.
+pub(super) fn updates(rig: &Rig<'_>, settings: &Settings) -> Result<Vec<Measure>> {
+    rig.run(&format!("bucket -stream STATE -count 0 -replicas {}", rig.servers.len()))?;
+    rig.lead_on(0, "STREAM", "KV_STATE")?;
+    timed(rig, settings, "kv-update -stream STATE -clients 32 -size 256")
+}
+
 /// One waiting publisher, whose stream needs no sync.
 pub(super) fn memory_publisher(rig: &Rig<'_>, settings: &Settings) -> Result<Vec<Measure>> {
     rig.create_stream(json!({"name": "CACHE0", "storage": "memory"}), 0)?;

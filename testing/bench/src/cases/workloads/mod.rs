@@ -61,6 +61,10 @@ pub(crate) enum Workload {
     SteadyLatency,
     /// Many publishers that each wait for every ack, on R3.
     Publishers,
+    /// Such publishers on one stream.
+    Waiting { replicas: usize, clients: u32 },
+    /// Compare-and-set on an R3 bucket.
+    Updates,
     /// One publisher that waits for every ack, on an R3 memory stream.
     MemoryPublisher,
     /// One waiting publisher and then eight, on R1.
@@ -112,6 +116,10 @@ impl Workload {
             }
             Self::SteadyLatency => Rig::with(launcher, 3, |rig| interactive::steady_latency(rig, settings)),
             Self::Publishers => Rig::with(launcher, 3, |rig| interactive::publishers(rig, settings)),
+            Self::Waiting { replicas, clients } => {
+                Rig::with(launcher, replicas, |rig| interactive::waiting(rig, settings, clients))
+            }
+            Self::Updates => Rig::with(launcher, 3, |rig| interactive::updates(rig, settings)),
             Self::MemoryPublisher => {
                 Rig::with(launcher, 3, |rig| interactive::memory_publisher(rig, settings))
             }
