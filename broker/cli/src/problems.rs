@@ -4,10 +4,11 @@ use std::process::ExitCode;
 
 use api::jetstream::health::{Problem, Problems, Severity, Totals};
 use bytes::Bytes;
-use clap::{Arg, ArgAction, Command};
+use clap::Command;
 use serde::Deserialize as _;
 use serde_json::Value;
 
+use crate::command::arguments::flag;
 use crate::command::output::{counted, printable, printable_json, size, table};
 use crate::command::{self, ApiClient, Endpoint, SERVERS, Usage, print};
 use crate::loader::Loader;
@@ -28,7 +29,7 @@ pub fn run(arguments: &[String], loader: &dyn Loader) -> ExitCode {
 }
 
 fn parse(arguments: &[String]) -> Result<Options, Usage> {
-    let json = Arg::new("json").long("json").action(ArgAction::SetTrue).help("Prints the server's response");
+    let json = flag("json", "Prints the server's response");
     let definition =
         Command::new("myelin problems").no_binary_name(true).about(ABOUT).arg(json).args(SERVERS.arguments());
     let matches = command::parse_arguments(definition, arguments)?;

@@ -8,6 +8,7 @@ use clap::{Arg, ArgAction, ArgMatches, value_parser};
 use config::options::{Certificate, Tls};
 use percent_encoding::percent_decode_str;
 
+use super::arguments::literal;
 use super::terminal::Usage;
 use crate::loader::Loader;
 
@@ -94,9 +95,11 @@ impl EndpointFlags {
         arguments.push(text("token", "TOKEN", "Token; other users of this machine can see it"));
         arguments.extend(FILES.map(file));
         arguments.push(option("tls-first").action(ArgAction::SetTrue).help("Start TLS before INFO"));
+        let domain = literal("use the server's jetstream.domain, without spaces or wildcards");
         arguments.push(option("domain").value_name("NAME").value_parser(domain).help("JetStream domain"));
         let help = "Start of the reply subjects, for a user who may not subscribe to _INBOX.>";
-        arguments.push(option("inbox-prefix").value_name("PREFIX").value_parser(inbox_prefix).help(help));
+        let prefix = literal("use a subject such as _INBOX_acme, without spaces, wildcards or a final dot");
+        arguments.push(option("inbox-prefix").value_name("PREFIX").value_parser(prefix).help(help));
         arguments
     }
 
@@ -147,18 +150,6 @@ impl EndpointFlags {
         let missing = || Usage::error(&format!("name the servers with --{} or {}", self.urls, self.variable));
         endpoint.urls.as_ref().map(drop).ok_or_else(missing)
     }
-}
-
-fn domain(name: &str) -> Result<String, &'static str> {
-    literal(name).ok_or("use the server's jetstream.domain, without spaces or wildcards")
-}
-
-fn inbox_prefix(prefix: &str) -> Result<String, &'static str> {
-    literal(prefix).ok_or("use a subject such as _INBOX_acme, without spaces, wildcards or a final dot")
-}
-
-fn literal(text: &str) -> Option<String> {
-    (subject::is_literal(text.as_bytes()) && !text.contains(char::is_whitespace)).then(|| text.to_owned())
 }
 
 /// Errors name files, never their content.

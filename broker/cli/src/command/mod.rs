@@ -1,5 +1,6 @@
 //! The shared parts of the program's subcommands: arguments, output, and a connection to running servers.
 
+pub(crate) mod arguments;
 mod client;
 mod endpoint;
 pub(crate) mod export;

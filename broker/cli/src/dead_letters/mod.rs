@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 
 use api::jetstream::dead_letters::{Action, Filter, Group, HEADER, Page, Summary};
 use clap::builder::NonEmptyStringValueParser;
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::{Arg, ArgMatches, Command, value_parser};
 use serde_json::json;
 
+use crate::command::arguments::{flag, option};
 use crate::command::output::{Progress, counted, printable, printable_json, table};
 use crate::command::{self, ApiClient, Endpoint, SERVERS, Usage, print, print_note, time};
 use crate::loader::Loader;
@@ -58,10 +59,7 @@ pub fn run(arguments: &[String], loader: &dyn Loader) -> ExitCode {
 }
 
 fn definition() -> Command {
-    let option = |name, value, help| {
-        Arg::new(name).long(name).value_name(value).value_parser(NonEmptyStringValueParser::new()).help(help)
-    };
-    let flag = |name, help| Arg::new(name).long(name).action(ArgAction::SetTrue).help(help);
+    let option = |name, value, help| option(name, value, help).value_parser(NonEmptyStringValueParser::new());
     let name = |text: &str| {
         api::jetstream::name::is_valid(text).then(|| text.to_owned()).ok_or("not a stream's name")
     };

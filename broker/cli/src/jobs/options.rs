@@ -5,11 +5,13 @@ use std::time::Duration;
 use api::jetstream::consumer::KeyRule;
 use api::jetstream::job_requests::{PAGE_DEFAULT, Query, State};
 use clap::builder::{PossibleValuesParser, RangedU64ValueParser};
-use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
+use clap::{Arg, ArgGroup, ArgMatches, Command, value_parser};
 
+use crate::command::arguments::{flag, literal, option};
 use crate::command::{self, Endpoint, SERVERS, Usage};
 
 const KEY: &str = "fairness-key";
+const LITERAL: &str = "use tokens of a subject, without wildcards or spaces";
 
 pub(super) enum Task {
     Keys,
@@ -90,7 +92,7 @@ fn value<T: Clone + Send + Sync + 'static>(matches: &ArgMatches, name: &str) -> 
 }
 
 fn definition() -> Command {
-    let key = || option(KEY, "KEY", "Only this fairness key").value_parser(literal);
+    let key = || option(KEY, "KEY", "Only this fairness key").value_parser(literal(LITERAL));
     let seq =
         || option("seq", "SEQUENCE", "The job with this stream sequence").value_parser(value_parser!(u64));
     let state = || {
@@ -121,7 +123,10 @@ fn definition() -> Command {
             .args(paging()),
         action("show", "Shows one unfinished job")
             .args([key(), seq()])
-            .arg(option("subject", "SUBJECT", "The newest job with this subject").value_parser(literal))
+            .arg(
+                option("subject", "SUBJECT", "The newest job with this subject")
+                    .value_parser(literal(LITERAL)),
+            )
             .group(ArgGroup::new("job").args(["seq", "subject"]).required(true)),
         action("count", "Counts the jobs of a key").args([key().required(true), state(), end_seq()]),
         action("cancel", "Ends one job, or the jobs of a key, without running them")
@@ -161,19 +166,6 @@ fn action(name: &'static str, about: &'static str) -> Command {
         |text: &str| api::jetstream::name::is_valid(text).then(|| text.to_owned()).ok_or("not a valid name");
     let argument = |id, value| Arg::new(id).value_name(value).required(true).value_parser(valid);
     Command::new(name).about(about).args([argument("stream", "STREAM"), argument("consumer", "CONSUMER")])
-}
-
-fn option(name: &'static str, value: &'static str, help: &'static str) -> Arg {
-    Arg::new(name).long(name).value_name(value).help(help)
-}
-
-fn flag(name: &'static str, help: &'static str) -> Arg {
-    Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
-}
-
-fn literal(text: &str) -> Result<String, &'static str> {
-    let is_valid = subject::is_literal(text.as_bytes()) && !text.contains([' ', '\t', '\r', '\n']);
-    is_valid.then(|| text.to_owned()).ok_or("use tokens of a subject, without wildcards or spaces")
 }
 
 fn rule(text: &str) -> Result<KeyRule, String> {

@@ -2,6 +2,7 @@
 
 use api::jetstream::client;
 use api::jetstream::consumer::{ConsumerAction, Extension, KeyRule, KeyRules};
+use api::jetstream::option_keys::OWNER;
 use serde_json::{Value, json};
 
 use super::options::{Change, Options};
@@ -9,8 +10,6 @@ use crate::command::output::{printable, printable_json};
 use crate::command::{ApiClient, print, print_note};
 
 const OPTION: Extension = Extension::KeyRules;
-/// The operator's mark on the consumer of a resource.
-const OWNER: &str = "myelin.dev/owner";
 
 /// Prints the rules as they are after the change.
 pub(super) async fn execute(

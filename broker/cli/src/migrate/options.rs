@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use clap::{Arg, ArgAction, ArgGroup, Command, value_parser};
+use clap::{ArgAction, ArgGroup, Command, value_parser};
 
+use crate::command::arguments::{flag, option};
 use crate::command::{Endpoint, EndpointFlags, Usage, parse_arguments};
 
 const ABOUT: &str = "Copies an account's streams, buckets and consumers from a running NATS system into Myelin, \
@@ -82,28 +83,29 @@ impl Options {
 }
 
 fn command() -> Command {
-    let plain = |name: &'static str| Arg::new(name).long(name);
     Command::new("myelin migrate")
         .no_binary_name(true)
         .about(ABOUT)
-        .args(MODES.map(|(name, _, help)| plain(name).action(ArgAction::SetTrue).help(help)))
+        .args(MODES.map(|(name, _, help)| flag(name, help)))
         .group(ArgGroup::new("mode").args(MODES.map(|(name, ..)| name)))
         .args([
-            plain("exclude")
-                .value_name("STREAM")
-                .action(ArgAction::Append)
-                .help("Leave out this stream, or all with a prefix if it ends in *; repeatable"),
-            plain("replicas")
-                .value_name("N")
-                .value_parser(value_parser!(i64).range(1..=5))
-                .help("Give every copy this many replicas"),
-            plain("no-placement").action(ArgAction::SetTrue).help("Drop the streams' placement"),
-            plain("prune")
-                .action(ArgAction::SetTrue)
-                .help("Delete the copies of streams that the source has deleted, recreated or lost"),
-            plain("timeout").value_name("SECONDS").value_parser(value_parser!(u32)).default_value("60").help(
+            option(
+                "exclude",
+                "STREAM",
+                "Leave out this stream, or all with a prefix if it ends in *; repeatable",
+            )
+            .action(ArgAction::Append),
+            option("replicas", "N", "Give every copy this many replicas")
+                .value_parser(value_parser!(i64).range(1..=5)),
+            flag("no-placement", "Drop the streams' placement"),
+            flag("prune", "Delete the copies of streams that the source has deleted, recreated or lost"),
+            option(
+                "timeout",
+                "SECONDS",
                 "How long to retry errors at the start and in the cutover, and to wait for a quiet source",
-            ),
+            )
+            .value_parser(value_parser!(u32))
+            .default_value("60"),
         ])
         .next_help_heading("Source")
         .args(FROM.arguments())

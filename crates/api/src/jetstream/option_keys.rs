@@ -19,7 +19,7 @@ pub const INTENDED_PROBLEMS: &str = "myelin.dev/intended-problems";
 /// The options of a stream.
 pub const OF_STREAM: [&str; 3] = [DIRECT_GETS, INTENDED_PROBLEMS, ACCEPTED_LOSS];
 /// The operator's mark on the stream or consumer of a resource.
-const OWNER: &str = "myelin.dev/owner";
+pub const OWNER: &str = "myelin.dev/owner";
 /// The keys that the operator and `myelin migrate` write.
 const OF_TOOLS: [&str; 3] = [OWNER, "myelin.dev/start", "myelin.dev/fenced"];
 /// The kinds of problems that no stream has. A stream's intended problems do not apply to its consumers.

@@ -45,10 +45,10 @@ pub mod finalizer {
 
 /// Names in the metadata of streams and consumers that are the operator's.
 pub mod metadata {
+    pub use api::jetstream::option_keys::OWNER;
+
     /// Beginning of all of them.
     pub const PREFIX: &str = "myelin.dev/";
-    /// The object that manages it.
-    pub const OWNER: &str = "myelin.dev/owner";
     /// Where a consumer was to begin that was made anew with its position.
     pub const START: &str = "myelin.dev/start";
 }
