@@ -137,9 +137,16 @@ impl Connection {
             consumers.extend(listed.iter().map(|info| (info["name"].to_string(), info.clone())));
             pager.advance(listed.len(), page["total"].as_i64().unwrap_or(0));
         }
-        let snapshot = Snapshot::parse(info, consumers.into_values());
-        snapshot
-            .map(Some)
+        self.parse(info, consumers.into_values()).map(Some)
+    }
+
+    /// A stream without its consumers.
+    pub(super) async fn stream(&self, name: &str) -> Result<Option<Snapshot>, Error> {
+        self.stream_info(name).await?.map(|info| self.parse(info, std::iter::empty())).transpose()
+    }
+
+    fn parse(&self, info: Value, consumers: impl Iterator<Item = Value>) -> Result<Snapshot, Error> {
+        Snapshot::parse(info, consumers)
             .map_err(|error| Error::Permanent(format!("{}: unreadable info: {error}", self.side)))
     }
 

@@ -65,8 +65,8 @@ struct Migration<'a> {
     target: Connection,
     /// The target's JetStream domain.
     domain: String,
-    /// The source's streams that have origins, as last seen.
-    readers: Mutex<Vec<StreamConfig>>,
+    /// The source's streams that have origins, by name, as last seen.
+    readers: Mutex<BTreeMap<String, StreamConfig>>,
     /// For each stream, the sequence up to which this process has compared its messages.
     verified: Mutex<BTreeMap<String, u64>>,
     /// Streams that were seen to be reset. Once a source has passed its copy, nothing else may show that.
@@ -175,8 +175,8 @@ impl Migration<'_> {
         let copy = self.target.snapshot(name).await?;
         let Some(source) = self.source.snapshot(name).await? else { return Ok(None) };
         let mut readers = self.readers.lock();
-        readers.retain(|config| config.name != name);
-        readers.extend(source.has_origins().then(|| source.info.config.clone()));
+        readers.remove(name);
+        readers.extend(source.has_origins().then(|| (name.to_owned(), source.info.config.clone())));
         Ok(Some((source, copy)))
     }
 
@@ -209,7 +209,7 @@ impl Migration<'_> {
         let others = Vec::from_iter(others);
         // Either side may be electing a leader just now.
         let read_others =
-            async || for_each(others.clone(), async |name| self.target.snapshot(name).await).await;
+            async || for_each(others.clone(), async |name| self.target.stream(name).await).await;
         let others = self.retry("cannot read the target", read_others).await?;
         let read_both = async || for_each(names.clone(), async |name| self.observe(name).await).await;
         let seen = self.retry("cannot read the streams", read_both).await?;
@@ -247,12 +247,12 @@ impl Migration<'_> {
         let kept = others.iter().chain(active.map(|copy| &copy.info.config));
         let mut account = admission::Account::new(&target.account, kept);
         let renames = Renames { readers: &self.readers.lock(), domain: &self.domain };
-        let (mut new, mut problems) = (Vec::new(), Vec::new());
+        let (taken, mut new, mut problems) = (plan::TakenSubjects::of(others), Vec::new(), Vec::new());
         for (name, (source, copy)) in seen {
             let (config, state) = (plan::active_config(source, selection), &source.info.state);
             let step = plan::step(source, copy.as_ref(), self.options.prune).and_then(|step| {
                 if step != Step::Done {
-                    plan::obstacle(&config, target, others).map_or(Ok(()), Err)?;
+                    plan::obstacle(&config, target, &taken).map_or(Ok(()), Err)?;
                     let consumers = plan::consumers(name, plan::positions(source), selection, &renames);
                     let staged = plan::staged_config(source, selection);
                     account.admit(&staged, consumers.values().map(|own| &own.config))?;
@@ -508,7 +508,7 @@ impl Migration<'_> {
     /// Checks that the source has stored nothing since it was verified.
     async fn confirm(&self, settled: &BTreeMap<String, Outcome>) -> Result<(), Error> {
         let names = selected(&self.source, &self.options.selection).await?;
-        let read = async || for_each(names.clone(), async |name| self.source.snapshot(name).await).await;
+        let read = async || for_each(names.clone(), async |name| self.source.stream(name).await).await;
         let round =
             self.retry("the copies are active, but the source cannot be read; run --verify", read).await?;
         let is_changed = |(name, now): &(&String, &Snapshot)| {

@@ -10,6 +10,7 @@ use api::jetstream::staging::{ImportedConsumer, STAGED};
 use api::jetstream::stream::{
     Retention, Storage, StreamConfig, StreamInfo, StreamSource, StreamSourceInfo, StreamState, unsealed,
 };
+use subject::Patterns;
 
 use super::options::Selection;
 use super::snapshot::Snapshot;
@@ -92,8 +93,32 @@ pub(super) fn staged_config(source: &Snapshot, selection: &Selection) -> StreamC
     config
 }
 
-/// Why the target would refuse a new stream. `others` are its streams that are no copies.
-pub(super) fn obstacle(config: &StreamConfig, target: &Target, others: &[StreamConfig]) -> Option<String> {
+/// The subjects of the target's streams that are no copies.
+pub(super) struct TakenSubjects<'a> {
+    subjects: Patterns,
+    /// The stream of each.
+    streams: Vec<&'a str>,
+}
+
+impl<'a> TakenSubjects<'a> {
+    pub(super) fn of(others: &'a [StreamConfig]) -> Self {
+        let all = others.iter().flat_map(|other| other.subjects.iter().map(|own| (own, other.name.as_str())));
+        let (subjects, streams): (Vec<_>, _) = all.unzip();
+        Self { subjects: subjects.into_iter().collect(), streams }
+    }
+
+    fn stream_of(&self, own: &[u8], overlaps: impl Fn(&[u8], &[u8]) -> bool) -> Option<&'a str> {
+        let mut found = None;
+        self.subjects.any_overlapping(own, |at| {
+            found = overlaps(own, &self.subjects[at]).then(|| self.streams[at]);
+            found.is_some()
+        });
+        found
+    }
+}
+
+/// Why the target would refuse a new stream.
+pub(super) fn obstacle(config: &StreamConfig, target: &Target, taken: &TakenSubjects<'_>) -> Option<String> {
     if config.num_replicas > 1 && target.cluster.is_none() {
         return Some(format!("{} replicas need a cluster; add --replicas 1", config.num_replicas));
     }
@@ -104,14 +129,8 @@ pub(super) fn obstacle(config: &StreamConfig, target: &Target, others: &[StreamC
             "it is placed in cluster {cluster:?}, which is not the target; add --no-placement"
         ));
     }
-    let overlaps = |other: &&StreamConfig| {
-        let is_taken = |own: &String| {
-            other.subjects.iter().any(|theirs| subject::overlaps(own.as_bytes(), theirs.as_bytes()))
-        };
-        config.subjects.iter().any(is_taken)
-    };
-    let other = others.iter().find(overlaps)?;
-    Some(format!("its subjects overlap those of stream {:?} on the target; change either", other.name))
+    let other = config.subjects.iter().find_map(|own| taken.stream_of(own.as_bytes(), subject::overlaps))?;
+    Some(format!("its subjects overlap those of stream {other:?} on the target; change either"))
 }
 
 /// State of the source that the copy would lack, and without which it would lose or skip messages.
@@ -255,7 +274,7 @@ pub(super) fn positions(stream: &Snapshot) -> BTreeMap<String, ImportedConsumer>
 /// Such a name depends on the domain. Under its old name, the consumer would never be used again.
 pub(super) struct Renames<'a> {
     /// The migrated streams that have origins.
-    pub(super) readers: &'a [StreamConfig],
+    pub(super) readers: &'a BTreeMap<String, StreamConfig>,
     pub(super) domain: &'a str,
 }
 
@@ -266,7 +285,7 @@ impl Renames<'_> {
             keys.find_map(|key| consumer.metadata.get(&key)).map(String::as_str)
         };
         let (reader, account) = (field("stream")?, field("acc")?);
-        let reader = self.readers.iter().find(|config| config.name == reader)?;
+        let reader = self.readers.get(reader)?;
         let old = jetstream::source::consumer_names(reader, account, field("domain"));
         let new =
             jetstream::source::consumer_names(reader, account, Some(self.domain).filter(|d| !d.is_empty()));
@@ -341,6 +360,26 @@ mod tests {
     use api::jetstream::consumer::SubjectsAckPending;
 
     use super::*;
+
+    #[test]
+    fn a_subject_is_compared_only_with_those_that_it_may_overlap() {
+        let comparisons = |streams: usize| {
+            let other = |number| StreamConfig {
+                name: format!("S{number}"),
+                subjects: vec![format!("a.{number}.*"), format!("b.{number}")],
+                ..StreamConfig::default()
+            };
+            let (others, count) = (Vec::from_iter((0..streams).map(other)), std::cell::Cell::new(0));
+            let (taken, overlaps) = (TakenSubjects::of(&others), |own: &[u8], theirs: &[u8]| {
+                count.update(|count| count + 1);
+                subject::overlaps(own, theirs)
+            });
+            let found = ["a.7.x", "*.8", "a.7", "c.>"].map(|own| taken.stream_of(own.as_bytes(), overlaps));
+            assert_eq!(found, [Some("S7"), Some("S8"), None, None]);
+            count.get()
+        };
+        assert_eq!(comparisons(10), comparisons(100));
+    }
 
     fn stream(created: i128, last_seq: u64, is_staged: bool) -> Snapshot {
         let mut snapshot = Snapshot::default();

@@ -12,6 +12,24 @@ async fn with_target_limits(limits: &str) -> Sides {
 }
 
 #[tokio::test]
+async fn the_consumers_of_the_targets_other_streams_are_not_read() {
+    let mut sides = Sides::with(CONFIG, &format!("{CONFIG}http: \"127.0.0.1:-1\"")).await;
+    sides.old.stream(json!({"name": "A"})).await;
+    sides.new.stream(json!({"name": "OTHER"})).await;
+    let mut bytes = Vec::new();
+    for numbers in [0..10, 10..100] {
+        for number in numbers {
+            sides.new.consumer("OTHER", durable(&number.to_string())).await;
+        }
+        let sent = async || sides.servers[1].get_json("/varz").await["out_bytes"].as_u64().unwrap();
+        let before = sent().await;
+        sides.migrate(&["--dry-run"]).expect(0).await;
+        bytes.push(sent().await - before);
+    }
+    assert!(bytes[1] < 2 * bytes[0], "{bytes:?}");
+}
+
+#[tokio::test]
 async fn consumers_that_outlived_a_lowered_limit_are_an_obstacle() {
     let mut sides = Sides::start().await;
     sides.old.stream(json!({"name": "A"})).await;
