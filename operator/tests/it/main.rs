@@ -22,6 +22,7 @@ mod autoscaler_targets;
 mod backup;
 mod chart;
 mod client_certificates;
+mod console;
 mod convert;
 mod crd;
 mod customization;
