@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use api::Time;
-use api::jetstream::consumer::{self, ConsumerConfig, ConsumerInfo, DeliverPolicy};
+use api::jetstream::consumer::{
+    self, ConsumerConfig, ConsumerInfo, DeliverPolicy, Extension, KeyRule, KeyRules,
+};
 use api::jetstream::limits::AccountView;
 use api::jetstream::metadata as level;
 use api::jetstream::stream::{self, StreamConfig, StreamInfo};
@@ -244,11 +246,23 @@ pub fn normal_consumer(config: &ConsumerConfig, of: &StreamConfig) -> ConsumerCo
     let limits = api::jetstream::account::Limits::UNLIMITED;
     let mut config = consumer::with_defaults(config, of, &any_server(), &limits);
     without_server_entries(&mut config.metadata);
+    // A client may have set an option as metadata, which then only repeats the field.
+    for option in Extension::ALL {
+        if option.is_set(&config) {
+            config.metadata.remove(option.key());
+        }
+    }
     config.pause_until = None;
     if config.name.is_empty() {
         config.name.clone_from(&config.durable_name);
     }
     config
+}
+
+/// What key rules mean, whatever their spacing and the order of their settings. `None` if they are invalid.
+fn meaning(key_rules: &str) -> Option<Vec<KeyRule>> {
+    let rules: KeyRules = key_rules.parse().ok()?;
+    Some(rules.all().iter().map(|rule| KeyRule { text: String::new(), ..rule.clone() }).collect())
 }
 
 /// The input of a consumer's plan.
@@ -290,9 +304,12 @@ pub fn consumer(facts: &ConsumerFacts<'_>, rules: &Rules) -> Plan<ConsumerConfig
         (wanted.opt_start_seq, wanted.opt_start_time) = (present.opt_start_seq, present.opt_start_time);
         wanted.metadata.insert(START.to_owned(), asked_start(&present));
     }
+    if wanted.key_rules != present.key_rules && meaning(&wanted.key_rules) == meaning(&present.key_rules) {
+        wanted.key_rules.clone_from(&present.key_rules);
+    }
     let validate = |wanted: &ConsumerConfig| {
         // The server's error suggests a metadata key, which is reserved in a Consumer.
-        if let Some(fixed) = consumer::Extension::changed_fixed(&present, wanted) {
+        if let Some(fixed) = Extension::changed_fixed(&present, wanted) {
             let (old, new) = (fixed.value(&present), fixed.value(wanted));
             return Err(format!("{} cannot change from \"{old}\" to \"{new}\"", fixed.crd_field()));
         }

@@ -468,6 +468,22 @@ fn consumers_are_made_compared_and_changed_like_streams() {
 }
 
 #[test]
+fn options_are_compared_by_their_meaning() {
+    let spec = |running: u32| {
+        let rules =
+            json!([{ "pattern": "a", "weight": 2, "running": running }, { "pattern": "b", "rate": 5 }]);
+        json!({ "fairnessKey": "tokens:2", "keyRules": rules })
+    };
+    let mut config = created(spec(2), None);
+    config.key_rules = "a  running=2 weight=2\nb weight=1 rate=5/s".to_owned();
+    config.metadata.insert("myelin.dev/fairness-key".to_owned(), "tokens:2".to_owned());
+    let step = |spec| plan_consumer(spec, Some(&info_of(config.clone(), 0)), None, &rules()).step;
+    assert_eq!(step(spec(2)), Step::Nothing);
+    assert!(matches!(step(spec(3)), Step::Update(next) if next.key_rules.contains("running=3")));
+    assert!(matches!(step(json!({})), Step::Update(next) if next.fairness_key.is_empty()));
+}
+
+#[test]
 fn what_of_a_consumer_is_fixed_needs_a_strategy() {
     for to in [
         json!({ "deliverPolicy": "new" }),

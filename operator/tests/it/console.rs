@@ -91,6 +91,7 @@ fn consumers() -> Vec<Value> {
             "dead_letter_subject": "PLAIN", "fairness_key": "tokens:2", "deadline": 90 * SECOND,
             "key_rules": "acme priority=1 running=20; 7 weight=3; > running=2 rate=10/s",
         }),
+        json!({ "key_rules": "a  running=2 weight=1\nb rate=5", "fairness_key": "tokens:2" }),
         json!({ "max_ack_pending_per_subject": 1 }),
     ]
 }
