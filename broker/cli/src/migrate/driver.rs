@@ -268,7 +268,7 @@ impl Migration<'_> {
             };
             let (messages, bytes, consumers) = (state.messages, state.bytes, source.consumers.len());
             print(&format!("{name}: {verb} ({messages} messages, {bytes} bytes, {consumers} consumers)"));
-            let mut warnings = plan::warnings(source, selection, &self.domain);
+            let mut warnings = plan::warnings(source, selection);
             warnings.extend(account.warning(&config, consumers));
             named(name, &warnings).for_each(|line| print(&format!("warning: {line}")));
             if source.is_fenced && step != Ok(Step::Done) {

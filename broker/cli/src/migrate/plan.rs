@@ -197,7 +197,7 @@ pub(super) fn exceeded_limits(new: &[(StreamConfig, u64)], account: &AccountStat
 }
 
 /// What the user should know about a stream before the cutover.
-pub(super) fn warnings(source: &Snapshot, selection: &Selection, target_domain: &str) -> Vec<String> {
+pub(super) fn warnings(source: &Snapshot, selection: &Selection) -> Vec<String> {
     let config = &source.info.config;
     let origins = config.mirror.iter().chain(&config.sources);
     let foreign = origins.filter(|origin| origin.external.is_some() || !selection.includes(&origin.name));
@@ -205,12 +205,6 @@ pub(super) fn warnings(source: &Snapshot, selection: &Selection, target_domain: 
                   before the cutover";
     let mut lines =
         Vec::from_iter(foreign.map(|origin| format!("it reads from {:?}, {advice}", origin.name)));
-    if config.name == "$MQTT_sess" && source.info.domain != target_domain {
-        let domain = &source.info.domain;
-        lines.push(format!(
-            "MQTT sessions resume only if the target has the source's JetStream domain, {domain:?}"
-        ));
-    }
     if config.allow_msg_schedules {
         lines.push("a schedule that fires during the cutover may fire on both sides".to_owned());
     }
