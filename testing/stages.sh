@@ -218,6 +218,7 @@ stage_operator() {
   local arguments=() threads=${RUST_TEST_THREADS:-$(($(nproc) * 2 + 4))}
   skipped "operator integration tests" "$no_apiserver" && return
   if skipped "dashboard and alert rules" "$(missing prometheus promtool)"; then arguments=(--skip monitoring::); fi
+  if skipped "the console's resources" "$(no_javascript)"; then arguments+=(--skip console::); fi
   if skipped "Argo CD health check" "$(missing lua5.1)"; then arguments+=(--skip argo_cd::); fi
   if [ -n "$long" ]; then
     threads=1
