@@ -508,8 +508,12 @@ mod tests {
     #[test]
     fn jobs_that_no_free_worker_could_get_are_no_backlog() {
         let replicas = |available: u64| {
+            let time = "2026-01-01T00:00:00Z";
             let health = json!({"jobs": {"available": {"count": available}}});
-            let info = json!({"num_pending": 1000, "num_ack_pending": 10, "health": health});
+            let info = json!({
+                "stream_name": "S", "name": "c", "created": time, "ts": time,
+                "num_pending": 1000, "num_ack_pending": 10, "health": health,
+            });
             let sample = Sample::of_consumer(&serde_json::from_value(info).unwrap());
             need(&backlog(), &mut Track::default(), &reading(0, sample), Size::of(1)).unwrap().replicas
         };
