@@ -41,13 +41,12 @@ const TOKENS: usize = 8;
 fn split<'a>(subject: &'a [u8], prefix: &[u8], following: usize) -> Option<[&'a [u8]; TOKENS]> {
     let rest = subject.strip_prefix(prefix)?;
     let mut tokens = [&rest[..0]; TOKENS];
-    let (mut count, mut start) = (0, 0);
-    let ends = rest.iter().enumerate().filter(|(_, byte)| **byte == b'.').map(|(at, _)| at);
-    for end in ends.chain([rest.len()]) {
-        if let Some(token) = tokens.get_mut(count) {
-            *token = &rest[start..end];
+    let mut count = 0;
+    for token in rest.split(|byte| *byte == b'.') {
+        if let Some(place) = tokens.get_mut(count) {
+            *place = token;
         }
-        (count, start) = (count + 1, end + 1);
+        count += 1;
     }
     let short = 2 + following;
     if count >= short + 2 {
