@@ -75,8 +75,15 @@ pub(super) fn of_stream(ctx: &Context<'_>, unlogged: Option<&Notes>) -> StreamHe
             keys.max_by_key(|(_, key)| key.unfinished()).map(|(name, key)| (name.to_owned(), key));
     }
     if let Some((subject, count)) = find_unmatched_jobs(ctx) {
-        let detail =
+        let mut detail =
             format!("Jobs on {subject} match no consumer's filter, and stay in the work queue: {count}.");
+        // Only a mirror or source can be interested in them.
+        if ctx.state.consumers.is_interested(subject.as_bytes()) {
+            detail.push_str(
+                " A copy does not finish them, because a consumer has had their subject. Create one again. If the queue \
+                 should only be drained, stop its publishers, let the copy catch up, and delete and create the queue.",
+            );
+        }
         health.problems.push(problem(ctx, Severity::Warning, Kind::NoReaders, detail));
     }
     if let blocks @ 1.. = ctx.state.store.blocks_awaiting_space() {

@@ -103,14 +103,19 @@ fn stored(bench: &Bench) -> Vec<u64> {
     (1..=store.state().last_sequence).filter(|job| store.subject_of(*job).unwrap().is_some()).collect()
 }
 
-fn reports_no_readers(bench: &mut Bench) -> bool {
+/// The detail of the stream's problem `NoReaders`.
+fn no_readers(bench: &mut Bench) -> Option<String> {
     let info = Box::new(Request::StreamInfo(Default::default()));
     bench.request(Request::WithHealth(info, HealthDetail::Own));
     let health = bench.settle().into_iter().find_map(|effect| match effect {
         Effect::Reply(_, Ok(Response::StreamPage { info, .. })) => info.health,
         _ => None,
     });
-    health.unwrap().problems.iter().any(|problem| problem.kind == Kind::NoReaders)
+    health.unwrap().problems.into_iter().find(|own| own.kind == Kind::NoReaders).map(|own| own.detail)
+}
+
+fn reports_no_readers(bench: &mut Bench) -> bool {
+    no_readers(bench).is_some()
 }
 
 /// A queue with a source, in which `first` has finished job 2 of three.
@@ -246,6 +251,18 @@ fn the_jobs_that_arrive_while_the_only_worker_is_deleted_wait_for_the_next() {
             fetch(&mut bench, "next", 3).values().for_each(|job| answer(&mut bench, job, "+ACK"));
             assert_eq!(stored(&bench), [0; 0], "{case}");
         }
+    }
+}
+
+#[test]
+fn a_copied_queue_says_why_it_keeps_the_jobs_of_a_former_worker() {
+    for has_source in [true, false] {
+        let mut bench = queue(has_source);
+        assign(&mut bench, "first", &["x"]);
+        assign(&mut bench, "first", &[]);
+        publish(&mut bench, &["x"]);
+        let detail = no_readers(&mut bench).unwrap();
+        assert_eq!(detail.contains("because a consumer has had their subject"), has_source, "{detail}");
     }
 }
 
