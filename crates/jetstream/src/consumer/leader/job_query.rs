@@ -264,10 +264,7 @@ impl Leader {
         let (state, JobRequest { key, query, .. }) = (self.working.state(), &own.request);
         let [parked, pending] = match key.as_ref().zip(self.working.scheduler()) {
             Some((key, scheduler)) => scheduler.jobs_from(key.as_bytes(), from),
-            None => [
-                state.parked.range(from..=u64::MAX).next(),
-                state.pending.range(from..).next().map(|(job, _)| *job),
-            ],
+            None => [state.parked.first_from(from), state.pending.range(from..).next().map(|(job, _)| *job)],
         };
         let exhausted = state.exhausted.range(from..).next().map(|(job, _)| *job);
         let held = match query.state {

@@ -78,7 +78,7 @@ impl JobRecord {
     pub(crate) fn decode(bytes: &[u8], last: u64) -> Option<Box<Self>> {
         let reader = &mut Reader::new(bytes);
         let mut finished = Sequences::decode(reader)?;
-        if finished.range(last + 1..=u64::MAX).next().is_some() {
+        if finished.first_from(last + 1).is_some() {
             finished = finished.range(0..=last).collect();
         }
         let mut record = Box::new(Self { finished, ..Self::default() });
