@@ -80,8 +80,8 @@ pub(super) fn of_stream(ctx: &Context<'_>, unlogged: Option<&Notes>) -> StreamHe
         // Only a mirror or source can be interested in them.
         if ctx.state.consumers.is_interested(subject.as_bytes()) {
             detail.push_str(
-                " A copy does not finish them, because a consumer has had their subject. Create one again. If the queue \
-                 should only be drained, stop its publishers, let the copy catch up, and delete and create the queue.",
+                " The mirror or source does not remove them, because a consumer has had their subject. Create a consumer \
+                 for them. If they need none, stop the publishers, let the mirror or source catch up, and recreate the queue.",
             );
         }
         health.problems.push(problem(ctx, Severity::Warning, Kind::NoReaders, detail));
