@@ -23,6 +23,11 @@ pub(crate) fn disk_space(directory: &Path) -> Result<u64> {
     Ok(bytes)
 }
 
+/// The space allocated to the blocks of all streams.
+pub(crate) fn block_space(directory: &Path) -> Result<u64> {
+    Ok(streams(directory)?.map(|stream| stream.blocks).sum())
+}
+
 /// The number of files.
 pub(crate) fn file_count(directory: &Path) -> Result<u64> {
     let mut count = 0;
@@ -46,6 +51,11 @@ pub(crate) struct StreamSpace {
 
 /// The space of the stream that has the most in blocks.
 pub(crate) fn largest_stream(directory: &Path) -> Result<StreamSpace> {
+    let largest = streams(directory)?.max_by_key(|stream| stream.blocks).filter(|stream| stream.blocks > 0);
+    largest.with_context(|| format!("no blocks in {}", directory.display()))
+}
+
+fn streams(directory: &Path) -> Result<impl Iterator<Item = StreamSpace>> {
     let mut streams = BTreeMap::<_, StreamSpace>::new();
     visit_files(directory, &mut |path, metadata| {
         let stream = streams.entry(path.parent().map(Path::to_owned)).or_default();
@@ -59,8 +69,7 @@ pub(crate) fn largest_stream(directory: &Path) -> Result<StreamSpace> {
         Ok(())
     })
     .with_context(|| directory.display().to_string())?;
-    let largest = streams.into_values().max_by_key(|stream| stream.blocks).filter(|stream| stream.blocks > 0);
-    largest.with_context(|| format!("no blocks in {}", directory.display()))
+    Ok(streams.into_values())
 }
 
 /// Drops the files from the page cache. This needs no privilege and leaves other files cached.

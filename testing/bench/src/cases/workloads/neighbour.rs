@@ -1,18 +1,19 @@
 //! The ack latency of a quiet stream, while another stream on the same volumes does bulk work.
 
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
 use super::rig::Rig;
 use crate::cases::Settings;
 use crate::driver::Driver;
 use crate::measure::{Measure, Unit};
-use crate::store::flush_device;
+use crate::store::{block_space, evict, flush_device};
 
 const BULK_MESSAGE_BYTES: u64 = 64 << 10;
+const DELETION_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// What the other stream does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +21,7 @@ pub(crate) enum Neighbour {
     Idle,
     /// It takes large messages, with 16 MiB in flight.
     Import,
-    /// It holds those messages, and goes from one number of replicas to another.
+    /// It holds those messages outside the page cache, and goes from one number of replicas to another.
     Rescale([usize; 2]),
 }
 
@@ -35,7 +36,10 @@ pub(super) fn quiet_stream(rig: &Rig<'_>, settings: &Settings, neighbour: Neighb
     if let Neighbour::Rescale([from, _]) = neighbour {
         rescale(rig, from)?;
         rig.run(&import)?;
-        rig.servers.iter().try_for_each(|server| flush_device(&server.store()).map(drop))?;
+        for server in rig.servers {
+            flush_device(&server.store())?;
+            evict(&server.store())?;
+        }
     }
     let mut quiet = Driver::start(&[rig.addresses()[1]], "background -stream QUIET -size 128 -rate 200")?;
     quiet.proceed()?;
@@ -46,6 +50,7 @@ pub(super) fn quiet_stream(rig: &Rig<'_>, settings: &Settings, neighbour: Neighb
         Neighbour::Rescale([from, to]) => {
             rescale(rig, to)?;
             rate = (to > from).then(|| bytes as f64 / began.elapsed().as_secs_f64());
+            await_deletion(rig, to, bytes)?;
         }
     }
     thread::sleep(settings.duration.saturating_sub(began.elapsed()));
@@ -53,6 +58,20 @@ pub(super) fn quiet_stream(rig: &Rig<'_>, settings: &Settings, neighbour: Neighb
     let mut measures = quiet.outcome()?.latencies()?;
     measures.extend(rate.map(|value| Measure { name: "bulk rate", unit: Unit::BytesPerSecond, value }));
     quiet.finish().map(|()| measures)
+}
+
+/// Waits until only so many servers have the bulk stream's blocks, and the volumes have recorded that.
+fn await_deletion(rig: &Rig<'_>, copies: usize, bytes: u64) -> Result<()> {
+    let began = Instant::now();
+    loop {
+        let blocks = rig.servers.iter().map(|server| block_space(&server.store()));
+        let holders = blocks.collect::<Result<Vec<_>>>()?.into_iter().filter(|own| *own > bytes / 10).count();
+        if holders <= copies {
+            return rig.servers.iter().try_for_each(|server| flush_device(&server.store()).map(drop));
+        }
+        ensure!(began.elapsed() < DELETION_TIME_MAX, "{holders} servers still have the bulk stream's files");
+        thread::sleep(Duration::from_millis(100));
+    }
 }
 
 /// Changes the bulk stream's replicas, and waits until they are all current.
