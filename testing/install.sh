@@ -146,6 +146,7 @@ install_for() {
       operator)
         provide_prometheus
         provide_helm4
+        has_node || from_conda nodejs=26 node npm npx
         from_debian lua5.1:lua5.1 ${long:+strace:strace faketime:faketime}
         ;;
     esac

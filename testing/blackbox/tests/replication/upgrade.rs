@@ -1,6 +1,6 @@
 //! A cluster of the last release is upgraded, rolled back, upgraded again and finalized, under load.
 //!
-//! `MYELIN_LAST` names its program , which `testing/tools/previous.sh` builds.
+//! `MYELIN_LAST` names its program, which `testing/tools/previous.sh` builds.
 //!
 //! Nothing may be lost, and no key-value bucket may refuse writes for more than 5 seconds.
 
