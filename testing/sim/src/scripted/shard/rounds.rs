@@ -45,6 +45,44 @@ fn a_publish_its_delivery_and_the_previous_ack_share_one_round() {
     assert_eq!(syncs(&bed) - before, 11);
 }
 
+/// Publishes once, and later ten times within half a round. Returns the entries of the ten, and the time to their acks.
+fn entries_and_time(round_trip: u64, sync: u64, bytes: usize) -> (u64, u64) {
+    let mut bed = Testbed::new(3);
+    bed.world().set_links(LinkSpeed { latency: round_trip / 2, ..LinkSpeed::UNLIMITED });
+    bed.world().hardware.iter_mut().for_each(|own| own.disk = DiskSpeed::syncing_in(sync));
+    bed.create_stream("S", 3, json!({}));
+    bed.move_leader("S", 0);
+    bed.run_for(5 * SECOND);
+    bed.publish(0, "S", 10);
+    bed.run_for(SECOND);
+    let last = |bed: &mut Testbed| bed.replicas("S")[&0].status.raft.unwrap().last;
+    let (before, began, step, mut tickets) =
+        (last(&mut bed), bed.now(), (round_trip + sync) / 20, Vec::new());
+    for _ in 0..10 {
+        tickets.push(bed.publish(0, "S", bytes));
+        bed.run_for(step);
+    }
+    while tickets.iter().any(|ticket| bed.acked(*ticket).is_none()) {
+        assert!(bed.now() - began < SECOND);
+        bed.run_for(step);
+    }
+    let time = bed.now() - began;
+    (last(&mut bed) - before, time)
+}
+
+#[test]
+fn small_publishes_wait_for_a_quick_round_but_not_for_a_slow_disk_or_a_long_path() {
+    const QUICK: u64 = MILLISECOND / 4;
+    let (entries, time) = entries_and_time(QUICK, QUICK, 10);
+    assert!(entries == 2 && time < 2 * MILLISECOND, "{entries} entries in {time} ns");
+    for (round_trip, sync, bytes) in
+        [(2 * MILLISECOND, QUICK, 10), (QUICK, SYNC, 10), (QUICK, QUICK, 32 << 10)]
+    {
+        let (entries, _) = entries_and_time(round_trip, sync, bytes);
+        assert!(entries > 2, "{entries} entries with {round_trip}, {sync} and {bytes}");
+    }
+}
+
 /// An R3 work queue on fast disks, and a waiting pull request.
 fn work_queue(mut stream: Value, mut consumer: Value) -> (Testbed, Ticket) {
     let mut bed = Testbed::new(3);

@@ -20,8 +20,14 @@ use crate::storage::raft_log::{Persist, is_command};
 pub(super) use checkpointer::Checkpointer;
 use retained_log::RetainedLog;
 
-/// Commands that no client waits for are deferred this long, so that they can share the next log entry.
+/// The longest time for which commands are deferred, so that they can share the next log entry.
 const PROPOSAL_DELAY: Duration = Duration::from_millis(25);
+/// A Raft round of at most this time spends it mostly on processors, and not on a disk or a network.
+const QUICK_ROUND: Duration = Duration::from_micros(800);
+/// One quick round speaks for this long. Load prolongs the later ones, and sharing them relieves it.
+const QUICK_FOR: Duration = Duration::from_secs(60);
+/// From this size on, the bytes of entries cost more than their rounds.
+const SMALL_ROUNDS_BYTES: u64 = 32 << 10;
 /// A new stream's log begins with Raft's empty entry and the configuration.
 const INITIAL_ENTRIES: u64 = 2;
 /// A follower logs entries of this total size even on a full volume. They may be a purge or a membership change.
@@ -35,6 +41,10 @@ pub(in crate::machines::shard) struct Log {
     uncommitted_bytes: u64,
     /// When a deferred proposal becomes an entry.
     proposal_due: Option<Duration>,
+    /// When the last entry was proposed.
+    proposed_at: Duration,
+    /// Until when the group's rounds count as quick.
+    quick_until: Duration,
 }
 
 impl Log {
@@ -53,8 +63,24 @@ impl Log {
         cx.admission.uncommitted_bytes -= std::mem::replace(&mut self.uncommitted_bytes, bytes);
     }
 
-    /// The time until which the stream's proposal waits for further commands, if it may. Unconfirmed acks then need
-    /// no Raft round of their own. They are not deferred if an answer may show them, or another stream may need their space.
+    /// Notes that a replicated leader has proposed an entry.
+    pub(super) fn begin_round(&mut self, local: &Local, cx: &mut Context) {
+        self.count_uncommitted(local, cx);
+        self.proposed_at = cx.now.monotonic;
+    }
+
+    /// Notes that a leader has applied entries.
+    pub(super) fn end_round(&mut self, local: &Local, cx: &mut Context) {
+        self.count_uncommitted(local, cx);
+        if self.uncommitted_bytes == 0 && cx.now.monotonic <= self.proposed_at + QUICK_ROUND {
+            self.quick_until = cx.now.monotonic + QUICK_FOR;
+        }
+    }
+
+    /// The time until which a replicated stream's proposal waits for further commands, so that they share a Raft round.
+    ///
+    /// Unconfirmed acks wait for any other command. Other commands wait only for a quick round that is in flight, so a
+    /// single client never does. Nothing waits that an answer may show, or whose space another stream may need.
     pub(super) fn defer_proposal(
         &mut self,
         local: &Local,
@@ -62,8 +88,12 @@ impl Log {
         has_answer: impl FnOnce() -> bool,
     ) -> Option<Timestamp> {
         let (bytes, now) = (local.effects.proposal.len(), cx.now.monotonic);
+        let is_behind_quick_round = self.uncommitted_bytes > 0
+            && now < self.quick_until
+            && self.uncommitted_bytes + (bytes as u64) < SMALL_ROUNDS_BYTES
+            && !local.effects.needs_barrier;
         let may_wait = bytes > 0
-            && bytes == local.effects.deferrable_bytes
+            && (bytes == local.effects.deferrable_bytes || is_behind_quick_round)
             && local.is_replicated()
             && (local.stage(), cx.phase) == (Stage::Leading, Phase::Running)
             && !local.is_near_storage_limit()

@@ -4,8 +4,8 @@
 //! already. Checkpoints, digests, backups, snapshots and a new leader wait until the stream has caught up; anything that
 //! cannot wait finishes the entry first.
 //!
-//! A delivery to a waiting client is in the same entry as its message. Ordering keys, mirrors, and a stream
-//! with `allow_atomic` or over 32 uncommitted messages take a second round.
+//! A delivery to a waiting client is in the same entry as its message. Ordering and fairness keys, mirrors, and a
+//! stream with `allow_atomic` or many uncommitted messages take a second round.
 
 use jetstream::{Stream, command};
 use multiraft::{Entry, Position, ProposeError};
@@ -45,7 +45,7 @@ impl Replica {
     }
 
     fn entry_proposed(&mut self, cx: &mut Context) {
-        self.log.count_uncommitted(&self.local, cx);
+        self.log.begin_round(&self.local, cx);
         let has_requests = self.clients.has_requests();
         if has_requests && let Some(status) = cx.raft.status(self.local.group) {
             self.clients.entry_proposed(status.last);
@@ -80,7 +80,7 @@ impl Replica {
         self.local.applied = through;
         if cx.shared.config.clustered && self.local.stage().is_leader() {
             cx.agenda.usage.insert(self.local.group);
-            self.log.count_uncommitted(&self.local, cx);
+            self.log.end_round(&self.local, cx);
             self.log.trim_retained(&self.local, cx);
             self.integrity.queue_check(&self.local, cx);
         }
