@@ -64,8 +64,8 @@ struct ReadCursor {
     slice: Option<(u64, RangeInclusive<u64>, Arc<Index>)>,
     /// Block, chunk and content. The position outlasts the content, and identifies a sequential reader.
     chunk: Option<(u64, u32, Option<Bytes>)>,
-    /// Block, chunk and range of the last record that was read by itself.
-    single: Option<(u64, u32, Range<usize>)>,
+    /// The same for the last part of a chunk that was read by itself, with its range in the chunk.
+    part: Option<(u64, u32, Range<usize>, Option<Bytes>)>,
 }
 
 /// The blocks of one stream.
@@ -344,6 +344,9 @@ impl Blocks {
         let cursor = self.cursor.get_mut();
         (cursor.index, cursor.slice) = (None, None);
         if let Some((.., content)) = &mut cursor.chunk {
+            *content = None;
+        }
+        if let Some((.., content)) = &mut cursor.part {
             *content = None;
         }
     }

@@ -15,6 +15,11 @@ use crate::stream::{Error, Message};
 /// readers, and a single reader with such gaps misses the chunk too rarely for the cache to admit it.
 const SEQUENTIAL_GAP_MAX: usize = CHUNK_BYTES / ADMISSION_COST as usize;
 
+/// A sequential reader of a plain chunk gets this many times as much as with its last read, and at least a page. What
+/// it reads thus follows what it uses, also if other readers take turns with it.
+const READ_GROWTH: usize = 8;
+const SEQUENTIAL_READ_BYTES_MIN: usize = 4 << 10;
+
 /// A record's range in its chunk. A chunk's decoded length is checked against the index, so slicing is safe.
 #[derive(Debug, Clone, Copy)]
 struct RecordSpan {
@@ -118,13 +123,20 @@ impl Blocks {
         {
             return Ok(Some(bytes.slice(start..end)));
         }
+        if let Some((cached_block, chunk, range, Some(bytes))) = &self.cursor.borrow().part
+            && (*cached_block, *chunk) == (name, in_block)
+            && range.start <= start
+            && end <= range.end
+        {
+            return Ok(Some(bytes.slice(start - range.start..end - range.start)));
+        }
         let (cache, key) = (self.shared.cache(), self.shared.key(name, Part::Chunk(in_block)));
         let found = if let Some(Cached::Chunk(bytes)) = cache.get(key) {
             Ok(bytes)
         } else {
-            let miss = if self.is_scattered(name, layout, span) { Miss::Record } else { Miss::Chunk };
-            match (miss, cache.miss(key, miss)) {
-                (Miss::Record, Segment::Probation) => match self.read_single(name, layout, span) {
+            let part = self.part_to_read(name, layout, span);
+            match (part, cache.miss(key, if part.is_some() { Miss::Part } else { Miss::Chunk })) {
+                (Some(length), Segment::Probation) => match self.read_part(name, layout, span, length) {
                     Ok(bytes) => return Ok(Some(bytes)),
                     Err(error) => Err(error),
                 },
@@ -150,32 +162,40 @@ impl Blocks {
         }
     }
 
-    /// Whether this is a random read of a record in a plain chunk, whose neighbours are unlikely to be
-    /// needed.
-    fn is_scattered(&self, block: u64, layout: &Layout, span: RecordSpan) -> bool {
-        let chunk = layout.chunks[span.chunk as usize];
-        let plain = self.shared.chunk_codec(block).is_plain(chunk.stored, layout.chunk_length(span.chunk));
-        plain && !self.is_sequential(block, layout, span) && span.end - span.start < chunk.stored as usize
+    /// How many bytes to read from the record on, unless the whole chunk is needed or worth reading.
+    fn part_to_read(&self, block: u64, layout: &Layout, span: RecordSpan) -> Option<usize> {
+        let (stored, record) = (layout.chunks[span.chunk as usize].stored, span.end - span.start);
+        let length = self
+            .last_read_before(block, layout, span)
+            .map_or(record, |last| (last * READ_GROWTH).max(SEQUENTIAL_READ_BYTES_MIN).max(record));
+        let is_plain = self.shared.chunk_codec(block).is_plain(stored, layout.chunk_length(span.chunk));
+        (is_plain && length < stored as usize).then(|| length.min(stored as usize - span.start))
     }
 
-    /// Whether the last read was of a record near this one, or of the chunk before it.
-    fn is_sequential(&self, block: u64, layout: &Layout, span: RecordSpan) -> bool {
-        let cursor = self.cursor.borrow();
-        let next = cursor.chunk.as_ref().map(|(block, last, _)| (*block, last + 1));
-        let place = (block, layout.first_chunk + span.chunk);
-        next == Some(place)
-            || cursor.single.as_ref().is_some_and(|(block, chunk, last)| {
-                let gap = last.start.max(span.start).saturating_sub(last.end.min(span.end));
-                (*block, *chunk) == place && gap <= SEQUENTIAL_GAP_MAX
-            })
+    /// The size of the last read, if the reader is sequential: that read was near this record, or of the chunk before it.
+    fn last_read_before(&self, block: u64, layout: &Layout, span: RecordSpan) -> Option<usize> {
+        let (cursor, place) = (self.cursor.borrow(), (block, layout.first_chunk + span.chunk));
+        if cursor.chunk.as_ref().is_some_and(|(block, last, _)| (*block, last + 1) == place) {
+            return Some(CHUNK_BYTES);
+        }
+        let (block, chunk, last, _) = cursor.part.as_ref()?;
+        let gap = last.start.max(span.start).saturating_sub(last.end.min(span.end));
+        ((*block, *chunk) == place && gap <= SEQUENTIAL_GAP_MAX).then_some(last.len())
     }
 
-    fn read_single(&self, block: u64, layout: &Layout, span: RecordSpan) -> Result<Bytes, Unreadable> {
-        let chunk = layout.chunks[span.chunk as usize];
+    /// Reads `length` bytes from the record on, and returns the record. That is short if the file is.
+    fn read_part(
+        &self,
+        block: u64,
+        layout: &Layout,
+        span: RecordSpan,
+        length: usize,
+    ) -> Result<Bytes, Unreadable> {
+        let (chunk, record) = (layout.chunks[span.chunk as usize], span.end - span.start);
         let offset = u64::from(chunk.at) + HEADER as u64 + span.start as u64;
-        let record = self.read_block(block, (offset, span.end - span.start), 0)?;
-        self.cursor.borrow_mut().single =
-            Some((block, layout.first_chunk + span.chunk, span.start..span.end));
+        let bytes = self.read_block(block, (offset, length), if length > record { READ_AHEAD } else { 0 })?;
+        let (range, record) = (span.start..span.start + bytes.len(), bytes.slice(..record.min(bytes.len())));
+        self.cursor.borrow_mut().part = Some((block, layout.first_chunk + span.chunk, range, Some(bytes)));
         Ok(record)
     }
 
@@ -192,7 +212,7 @@ impl Blocks {
         let whole = |chunk: &ChunkRef| chunk.stored + HEADER as u32;
         let mut length = whole(&first);
         let mut count = 1;
-        let length_max = if self.is_sequential(block.meta.number, layout, span) { READ_AHEAD } else { 0 };
+        let length_max = self.last_read_before(block.meta.number, layout, span).map_or(0, |_| READ_AHEAD);
         for chunk in &layout.chunks[number as usize + 1..] {
             if chunk.stored == 0 || chunk.at != first.at + length || length + whole(chunk) > length_max {
                 break;

@@ -37,7 +37,7 @@ const BYTES_PER_MISS: usize = 64 << 10;
 /// What a reader would read from disk for a chunk that is not cached. The value is its cost.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Miss {
-    Record = 1,
+    Part = 1,
     Chunk = 8,
 }
 

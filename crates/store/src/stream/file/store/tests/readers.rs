@@ -79,6 +79,36 @@ fn readers_at_different_places_read_each_index_about_once() {
 }
 
 #[test]
+fn readers_that_take_turns_read_about_as_much_as_they_use() {
+    const TURN: u64 = 10;
+    let disk = FaultDisk::new(1);
+    let options = FileOptions::new(1, Arc::new(Cache::new(1 << 20)));
+    let (mut store, _) = FileStore::open(Arc::new(disk.clone()), Path::new("/s"), options).unwrap();
+    for sequence in 1..=MESSAGES + 1000 {
+        let (subject, timestamp, expiry) = (&b"orders"[..], Timestamp(1), Expiry::MaxAge);
+        let payload = &[sequence as u8; 300];
+        store.append(Append { sequence, timestamp, subject, headers: b"", payload, expiry }).unwrap();
+    }
+    let mut bytes_read = |starts: &mut dyn Iterator<Item = u64>| {
+        let before = disk.bytes_read();
+        for start in starts {
+            for sequence in start..start + TURN {
+                assert_eq!(store.load(sequence).unwrap().unwrap().payload[..], [sequence as u8; 300]);
+            }
+            store.end_reads();
+        }
+        disk.bytes_read() - before
+    };
+    // Each reader has a chunk of its own, and the cache holds a few.
+    let (readers, turns) = (20, 20);
+    let mut in_turn = (0..turns).flat_map(|turn| (0..readers).map(move |own| 1 + own * 900 + turn * TURN));
+    let each = bytes_read(&mut in_turn) / (readers * turns * TURN);
+    assert!(each < 600, "{each} bytes for each of many readers");
+    let each = bytes_read(&mut (1..MESSAGES).step_by(TURN as usize)) / MESSAGES;
+    assert!(each < 400, "{each} bytes for a single reader");
+}
+
+#[test]
 fn a_filter_that_matches_every_subject_reads_no_more_indexes_than_no_filter() {
     let mut store = store(&FaultDisk::new(1), MESSAGES, 200 << 10);
     let uncovered = store.blocks.list.iter().filter(|block| block.member().is_none()).count();
