@@ -18,6 +18,8 @@ const GROW_BYTES: u64 = 1 << 20;
 const LARGE_WRITE_BYTES: usize = 256 << 10;
 /// The smallest write of zeros.
 const ZEROS_BYTES_MIN: u64 = PAGE_BYTES;
+/// A write of frames spans about this many pieces of zeros.
+const PIECES_PER_WRITE: usize = 8;
 /// Closing a fully released WAL frees its segments only if it holds more than `1 / SHORT_DIVISOR` of a
 /// segment.
 const SHORT_DIVISOR: u64 = 64;
@@ -323,10 +325,11 @@ impl Wal {
 }
 
 /// Zero-fills `space` for later writes of about `write_bytes`. Linux caches a file in folios as large as the
-/// writes that created them, and each later write and sync processes a whole folio. Small writes therefore
-/// need small pieces.
+/// writes that created them, and each later write and sync processes whole folios. The pieces are therefore
+/// much smaller than those writes.
 fn write_zeros(file: &dyn File, mut space: Range<u64>, write_bytes: usize) -> Result<(), Error> {
-    let piece = (write_bytes as u64).next_power_of_two().clamp(ZEROS_BYTES_MIN, GROW_BYTES);
+    let piece =
+        ((write_bytes / PIECES_PER_WRITE) as u64).next_power_of_two().clamp(ZEROS_BYTES_MIN, GROW_BYTES);
     let zeros = vec![0; piece as usize];
     while !space.is_empty() {
         let end = (space.start + 1).next_multiple_of(piece).min(space.end);

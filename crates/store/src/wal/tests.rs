@@ -59,6 +59,23 @@ fn one_sync_is_one_write_and_one_sync() {
 }
 
 #[test]
+fn zeros_are_written_in_pieces_that_are_much_smaller_than_the_commits() {
+    for (commit_bytes, pieces) in
+        [(100, 256..=257), (60 << 10, 128..=129), (200 << 10, 32..=33), (256 << 10, 0..=0)]
+    {
+        let disk = FaultDisk::new(1);
+        let options = Options::new(Arc::new(SeededEntropy::new(1)));
+        let (mut wal, _) =
+            Wal::open(Arc::new(disk.clone()), Path::new("/log"), options, &mut |_| {}).unwrap();
+        let before = disk.changes();
+        entry(&mut wal, ONE, 1, &vec![1; commit_bytes]);
+        wal.flush().unwrap();
+        let zeros = disk.changes() - before - 1;
+        assert!(pieces.contains(&zeros), "{zeros} pieces after {commit_bytes} bytes");
+    }
+}
+
+#[test]
 fn entries_that_do_not_follow_are_refused_and_change_nothing() {
     let (mut wal, _) = open(&FaultDisk::new(1), 1);
     let mut append =
