@@ -5,8 +5,8 @@ use protocol::mqtt;
 
 use super::{Message, request_info};
 
-/// Says whether the account has a stored copy of this live message. Each import sets it anew.
-pub(super) const STORED: &[u8] = b"Nmqtt-Stored";
+/// Each import sets it anew.
+pub(super) const STORED: &[u8] = header::MQTT_STORED.as_bytes();
 
 /// Removes a user property from the headers of a copy that would pass for the server's description of the publisher.
 pub fn remove_request_info(headers: &mut Vec<u8>) {

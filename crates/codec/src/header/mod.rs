@@ -17,6 +17,11 @@ pub mod trace;
 
 pub use builder::{Builder, no_responders, without};
 
+/// The QoS with which an MQTT client has published a message.
+pub const MQTT_QOS: &str = "Nmqtt-Pub";
+/// Whether the account has a stored copy of a live MQTT message, for its subscriptions with QoS 1 or 2.
+pub const MQTT_STORED: &str = "Nmqtt-Stored";
+
 const VERSION: &[u8] = b"NATS/1.0";
 /// The first line of a block without a status.
 const VERSION_LINE: &[u8] = b"NATS/1.0\r\n";

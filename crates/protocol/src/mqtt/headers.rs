@@ -19,7 +19,7 @@ use crate::stamp;
 /// The most bytes of properties that a message may have.
 pub const PROPERTIES_BYTES_MAX: usize = 32 * 1024;
 /// Marks a message from an MQTT client. Its value starts with the QoS.
-pub const QOS: &str = "Nmqtt-Pub";
+pub const QOS: &str = header::MQTT_QOS;
 /// The properties of the message, in base64.
 const PROPERTIES: &str = "Nmqtt-Props";
 /// When the message expires, in Unix milliseconds.

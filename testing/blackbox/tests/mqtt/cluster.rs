@@ -3,7 +3,8 @@
 use std::cell::Cell;
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use serde_json::{Value, json};
+use testkit::jetstream::JetStream;
 use testkit::jetstream_cluster::{ACCOUNTS, CONFIG, JetStreamCluster, recovers};
 use testkit::{Target, eventually};
 
@@ -272,4 +273,40 @@ async fn a_connected_subscriber_gets_a_new_consumer_when_its_stream_loses_its_di
     .await;
     Connect::clean("p").eventually_to(&cluster[other]).await.publish(QOS_1, "a", "x").await;
     subscriber.consume(QOS_1, "a", "x").await;
+}
+
+#[tokio::test]
+async fn a_message_that_is_republished_with_its_headers_arrives_once_with_qos_0() {
+    let cluster = start(&myelin()).await;
+    let mut js = JetStream::connect(&cluster[0]).await;
+    let republish = json!({"src": "in", "dest": "out"});
+    js.stream(json!({"name": "IN", "subjects": ["in"], "num_replicas": 3, "republish": republish})).await;
+    let mut subscribers = Vec::new();
+    for server in 0..3 {
+        let mut subscriber = Connect::clean(["a", "b", "c"][server]).eventually_to(&cluster[server]).await;
+        subscriber.subscribe("out", 1).await;
+        subscribers.push(subscriber);
+    }
+    let mut device = Connect::clean("device").eventually_to(&cluster[0]).await;
+    eventually("both other servers have announced the subject", async || {
+        let routes = cluster[0].get_json("/routez?subs=1").await;
+        (routes.to_string().matches("\"out\"").count() == 2).then_some(())
+    })
+    .await;
+    // The stored copy is the only delivery.
+    device.publish(QOS_1, "out", "stored").await;
+    for subscriber in &mut subscribers {
+        subscriber.consume(QOS_1, "out", "stored").await;
+    }
+    cluster.move_leader("IN", 0).await;
+    device.publish(QOS_1, "in", "by the stream").await;
+    for subscriber in &mut subscribers {
+        subscriber.expect(0, "out", "by the stream").await;
+    }
+    for headers in ["Nmqtt-Pub: 1", "Nmqtt-Pub:2\r\nNmqtt-Stored:1"] {
+        js.client.publish_with_headers("out", &format!("NATS/1.0\r\n{headers}\r\n\r\n"), headers).await;
+        for subscriber in &mut subscribers {
+            subscriber.expect(0, "out", headers).await;
+        }
+    }
 }

@@ -6,6 +6,7 @@ use api::error::jetstream::ErrorCode;
 use api::jetstream::response::ConsumerPause;
 use api::jetstream::stream::Storage;
 use bytes::Bytes;
+use codec::header::{self, Builder, MQTT_QOS, MQTT_STORED};
 use store::stream::Filter;
 
 use super::Leader;
@@ -219,8 +220,12 @@ fn republish(ctx: &mut Context<'_>, message: &Store<'_>, previous_sequence: u64)
         return;
     };
     let stream = ctx.state.facts.name();
-    let mut headers =
-        with_position(message.headers, stream, message.subject, message.sequence, message.timestamp);
+    // MQTT subscriptions with QoS 1 or 2 would otherwise wait for a stored copy under the new subject.
+    let has_qos =
+        header::find(message.headers, MQTT_QOS.as_bytes()).is_some_and(|qos| !qos.starts_with(b"0"));
+    let marked = has_qos.then(|| Builder::with(message.headers, MQTT_STORED.as_bytes(), b"0").finish());
+    let headers = marked.as_deref().unwrap_or(message.headers);
+    let mut headers = with_position(headers, stream, message.subject, message.sequence, message.timestamp);
     headers.number(b"Nats-Last-Sequence", previous_sequence);
     let payload = if ctx.state.rules.republish_headers_only {
         headers.number(b"Nats-Msg-Size", message.payload.len() as u64);
