@@ -29,7 +29,7 @@ policy! {
 }
 
 policy! {
-    /// The kind of a problem.
+    /// The kind of a problem. Within a severity, reports list them in this order.
     #[derive(PartialOrd, Ord)]
     Kind {
         /// No majority of the servers is reachable.
@@ -78,6 +78,8 @@ policy! {
         DeadLettersPending = "DeadLettersPending",
         /// A message has waited for longer than the consumer's `deadline`.
         DeadlineMissed = "DeadlineMissed",
+        /// Most of the recent attempts have ended with a NAK or a timeout.
+        Failing = "Failing",
         /// So many messages wait for their ordering key that other keys wait too.
         Blocked = "Blocked",
         /// Messages wait behind a failing or slow one with the same key.
@@ -96,8 +98,6 @@ policy! {
         AheadOfStream = "AheadOfStream",
         /// Metadata that is meant for Myelin has no effect.
         UnknownOption = "UnknownOption",
-        /// Most of the recent attempts have ended with a NAK or a timeout.
-        Failing = "Failing",
         /// An interest stream has dropped messages that no consumer wanted.
         Unwanted = "Unwanted",
         /// The consumer is paused.

@@ -189,6 +189,17 @@ mod tests {
     }
 
     #[test]
+    fn failing_workers_are_listed_before_absent_ones() {
+        let problem = |kind, stream: &str| Problem {
+            severity: Warning,
+            kind,
+            stream: stream.into(),
+            ..Problem::default()
+        };
+        assert!(problem(Kind::Failing, "b") < problem(Kind::NoReaders, "a"));
+    }
+
+    #[test]
     fn late_jobs_have_one_reason_which_names_its_key() {
         let key = |count, total| Some(KeyCount { name: "acme".into(), count, total, rule: String::new() });
         let failing = json!({"recent_attempts": 20, "recent_failures": 20, "retrying": {"count": 20}});
