@@ -4,12 +4,14 @@
 //! that are no jobs: those of a subject that has never had a worker. A worker for other subjects makes no difference, since
 //! a queue that only a source drains may need one that matches nothing.
 
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use api::jetstream::consumer::ConsumerConfig;
 use api::jetstream::stream::Retention;
 use codec::{Put, Reader};
 use store::stream::Error as StoreError;
+use subject::Patterns;
 
 use super::steps::Progress;
 use super::{Env, Outcome, ReplicatedState};
@@ -28,6 +30,8 @@ pub(crate) struct JobRecord {
     finished: Sequences,
     /// The former filters of workers.
     filters: BTreeSet<Box<str>>,
+    /// Searches them. It is built when it is first needed after a change.
+    index: OnceCell<Patterns>,
     filters_bytes: usize,
     is_saved: bool,
 }
@@ -44,6 +48,7 @@ impl JobRecord {
     fn remember(&mut self, filter: &str) {
         if self.filters.insert(filter.into()) {
             (self.filters_bytes, self.is_saved) = (self.filters_bytes + FILTER_BYTES + filter.len(), false);
+            self.index.take();
         }
         if self.filters_bytes > FILTERS_BYTES_MAX {
             (self.filters, self.filters_bytes) = Default::default();
@@ -132,8 +137,10 @@ impl ReplicatedState {
 
     /// Whether the unfinished messages of a subject are jobs, even if no worker's filter matches them now.
     pub(crate) fn has_had_worker(&self, subject: &[u8]) -> bool {
-        let mut filters = self.job_record.iter().flat_map(|record| &record.filters);
-        filters.any(|filter| subject::matches(subject, filter.as_bytes()))
+        self.job_record.as_ref().is_some_and(|record| {
+            let filters = || record.filters.iter().map(|filter| filter.as_bytes()).collect();
+            record.index.get_or_init(filters).matches(subject)
+        })
     }
 
     /// Remembers the filters of a worker that is deleted or gets others.
