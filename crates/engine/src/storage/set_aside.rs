@@ -102,11 +102,22 @@ impl SetAside {
     }
 
     fn find(&self, id: &str) -> Result<PathBuf, SetAsideError> {
-        let dir = self.0.dir.join(DIRECTORY);
-        match ids(&self.0)?.iter().any(|own| own == id) {
-            true => Ok(dir.join(id)),
-            false => Err(SetAsideError::NotFound(id.to_owned(), dir)),
-        }
+        find(self.0.dir.join(DIRECTORY), id, |dir| self.0.disk.list(dir))
+    }
+}
+
+/// The directory of a copy in `dir`.
+fn find(
+    dir: PathBuf,
+    id: &str,
+    list: impl FnOnce(&Path) -> disk::Result<Vec<String>>,
+) -> Result<PathBuf, SetAsideError> {
+    // Anything but a plain name could lead out of the directory.
+    let is_name = Path::new(id).file_name().is_some_and(|name| name == id);
+    match is_name.then(|| list(&dir.join(id))) {
+        Some(Ok(_)) => Ok(dir.join(id)),
+        Some(Err(error)) if !error.is_not_found() => Err(error.into()),
+        _ => Err(SetAsideError::NotFound(id.to_owned(), dir)),
     }
 }
 
@@ -191,4 +202,27 @@ fn store_of(storage: &Storage, id: &str) -> Storage {
 
 fn names(storage: &Storage, dir: &Path) -> disk::Result<Vec<String>> {
     storage.disk.list(dir).or_else(|error| if error.is_not_found() { Ok(Vec::new()) } else { Err(error) })
+}
+
+#[cfg(test)]
+mod tests {
+    use store::disk::Disk as _;
+    use store::disk::fault::FaultDisk;
+
+    use super::*;
+
+    #[test]
+    fn a_copy_is_found_by_its_plain_name_without_listing_the_others() {
+        for copies in [10, 100] {
+            let (disk, dir, mut listed) = (FaultDisk::new(1), Path::new("/aside"), 0);
+            (0..copies).for_each(|id| disk.create_dir_all(&dir.join(id.to_string()).join(STORE)).unwrap());
+            let mut find =
+                |id| find(dir.into(), id, |dir| disk.list(dir).inspect(|names| listed += names.len()));
+            assert_eq!(find("7").unwrap(), dir.join("7"));
+            for id in ["absent", "", ".", "..", "/", "7/", "7/.", "7/jetstream", "../aside", "/aside"] {
+                assert!(matches!(find(id), Err(SetAsideError::NotFound(..))), "{id:?}");
+            }
+            assert_eq!(listed, 1);
+        }
+    }
 }
