@@ -5,7 +5,7 @@ use std::sync::Arc;
 use routing::deliver::Hop;
 use routing::interest::Reach;
 
-use super::{Dispatch, mqtt_copy};
+use super::Dispatch;
 use crate::base::clock;
 use crate::bus::reply_prefix::Prefix;
 use crate::bus::sink::link::Outgoing;
@@ -19,11 +19,6 @@ impl<'a> Dispatch<'a> {
         // Queue groups were checked when they were chosen.
         if queues.is_empty() && !link.may_send(self.routed_by, None) {
             return false;
-        }
-        if self.message.header_len > 0
-            && let Some((payload, header_len)) = mqtt_copy::mark_from_nats(self.origin, &self.message)
-        {
-            return self.with_payload(&payload, header_len).forward(link, queues);
         }
         let mut outgoing = Outgoing::new(self.account.name(), &self.message, self.routed_by);
         outgoing.subject_prefix = self.subject_prefix;

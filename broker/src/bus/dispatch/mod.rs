@@ -179,7 +179,7 @@ impl Dispatch<'_> {
             None => client.out.append_message(payload, |buffer| {
                 encode::msg_header(buffer, subject, sid, reply, header_len, payload.len());
             }),
-            Some(mqtt) => match mqtt.deliver(&client.out, sid, (&self.message, self.origin), self.tally) {
+            Some(mqtt) => match mqtt.deliver(&client.out, sid, &self.message, self.tally) {
                 Some(appended) => appended,
                 None => return false,
             },

@@ -1,4 +1,4 @@
-//! Tells MQTT subscriptions with QoS 1 or 2 whether their account stores a message that has crossed an import or a link.
+//! Tells MQTT subscriptions with QoS 1 or 2 whether their account stores a message that has crossed an import.
 //!
 //! If it does not, they get the live message with QoS 0. That is always so behind a stream import, unless the stored
 //! copies are imported too. Behind a service import, the session of the publisher stores a copy and waits for it
@@ -65,15 +65,6 @@ pub(super) fn mark_unstored(
     let waits = may_be_mqtt && mqtt::headers::qos(message.headers()) != Qos::AtMostOnce;
     // An import of `>` brings the copy too.
     (waits && !shadow.also_imports(&stored_subject(message.subject), &stored_subject(local)))
-        .then(|| header::trace::set(message.payload, message.header_len, STORED, b"0"))
-}
-
-/// The payload and header length for another server, if a NATS client has kept the headers of an MQTT message. That
-/// server would expect a copy.
-#[inline(never)]
-pub(super) fn mark_from_nats(origin: Origin<'_>, message: &Message<'_>) -> Option<(Vec<u8>, usize)> {
-    let seems_stored = || mqtt::headers::qos(message.headers()) != Qos::AtMostOnce && has_copy(message);
-    (origin.is_nats_client() && seems_stored() && !message.subject.starts_with(b"$MQTT."))
         .then(|| header::trace::set(message.payload, message.header_len, STORED, b"0"))
 }
 

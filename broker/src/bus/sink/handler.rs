@@ -31,12 +31,6 @@ impl<'a> Origin<'a> {
         }
     }
 
-    /// Whether the publisher is a local client that does not speak MQTT.
-    #[inline]
-    pub fn is_nats_client(self) -> bool {
-        self.client().is_some_and(|client| client.mqtt.is_none())
-    }
-
     /// The connection, if the message came from another server.
     #[inline]
     pub fn link(self) -> Option<&'a Link> {

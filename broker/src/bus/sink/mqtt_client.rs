@@ -13,7 +13,6 @@ use protocol::peer::ack_reply;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use super::handler::Origin;
 use crate::base::{Tally, clock};
 use crate::bus::mqtt_memory::{Memory, Share};
 use crate::bus::{Message, mqtt_marks, request_info};
@@ -116,7 +115,7 @@ impl MqttClient {
         &self,
         out: &Outbound,
         sid: &[u8],
-        (message, origin): (&Message<'_>, Origin<'_>),
+        message: &Message<'_>,
         tally: &mut Tally,
     ) -> Option<Appended> {
         // An MQTT client could not acknowledge the delivery of a consumer.
@@ -124,11 +123,10 @@ impl MqttClient {
         if is_from_consumer || topic::is_hidden(sid, message.subject) {
             return None;
         }
-        // A message from NATS, or one that crossed an import, may have no stored copy in this account.
+        // A message that crossed an import may have no stored copy in this account.
         if headers::qos(message.headers()) != Qos::AtMostOnce
             && self.state.lock().with_consumer.contains(sid)
             && mqtt_marks::has_copy(message)
-            && !origin.is_nats_client()
         {
             return None;
         }

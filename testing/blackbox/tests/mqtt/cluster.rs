@@ -276,7 +276,7 @@ async fn a_connected_subscriber_gets_a_new_consumer_when_its_stream_loses_its_di
 }
 
 #[tokio::test]
-async fn a_message_that_is_republished_with_its_headers_arrives_once_with_qos_0() {
+async fn a_message_that_a_stream_republishes_arrives_with_qos_0() {
     let cluster = start(&myelin()).await;
     let mut js = JetStream::connect(&cluster[0]).await;
     let republish = json!({"src": "in", "dest": "out"});
@@ -302,11 +302,5 @@ async fn a_message_that_is_republished_with_its_headers_arrives_once_with_qos_0(
     device.publish(QOS_1, "in", "by the stream").await;
     for subscriber in &mut subscribers {
         subscriber.expect(0, "out", "by the stream").await;
-    }
-    for headers in ["Nmqtt-Pub: 1", "Nmqtt-Pub:2\r\nNmqtt-Stored:1"] {
-        js.client.publish_with_headers("out", &format!("NATS/1.0\r\n{headers}\r\n\r\n"), headers).await;
-        for subscriber in &mut subscribers {
-            subscriber.expect(0, "out", headers).await;
-        }
     }
 }
