@@ -64,8 +64,18 @@ struct ReadCursor {
     slice: Option<(u64, RangeInclusive<u64>, Arc<Index>)>,
     /// Block, chunk and content. The position outlasts the content, and identifies a sequential reader.
     chunk: Option<(u64, u32, Option<Bytes>)>,
-    /// The same for the last part of a chunk that was read by itself, with its range in the chunk.
-    part: Option<(u64, u32, Range<usize>, Option<Bytes>)>,
+    part: Option<ChunkPart>,
+}
+
+/// The last part of a plain chunk that was read by itself.
+#[derive(Debug)]
+struct ChunkPart {
+    /// The block and the chunk.
+    place: (u64, u32),
+    range: Range<usize>,
+    content: Option<Bytes>,
+    /// The bytes of the records that its reader has taken from the chunk.
+    used: usize,
 }
 
 /// The blocks of one stream.
@@ -346,8 +356,8 @@ impl Blocks {
         if let Some((.., content)) = &mut cursor.chunk {
             *content = None;
         }
-        if let Some((.., content)) = &mut cursor.part {
-            *content = None;
+        if let Some(part) = &mut cursor.part {
+            part.content = None;
         }
     }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::block::{Block, IndexLocation};
-use super::{Blocks, READ_AHEAD};
+use super::{Blocks, ChunkPart, READ_AHEAD};
 use crate::disk;
 use crate::stream::file::files::cache::{ADMISSION_COST, Cached, Miss, Part, Segment};
 use crate::stream::file::format::chunk::{CHUNK_BYTES, HEADER, decode_chunk};
@@ -15,8 +15,8 @@ use crate::stream::{Error, Message};
 /// readers, and a single reader with such gaps misses the chunk too rarely for the cache to admit it.
 const SEQUENTIAL_GAP_MAX: usize = CHUNK_BYTES / ADMISSION_COST as usize;
 
-/// A sequential reader of a plain chunk gets this many times as much as with its last read, and at least a page. What
-/// it reads thus follows what it uses, also if other readers take turns with it.
+/// A sequential reader of a plain chunk gets this many times as much as it has used so far, and at least a page. Its
+/// reads thus stay in proportion, also if other readers take turns with it. The last such step reads the whole chunk.
 const READ_GROWTH: usize = 8;
 const SEQUENTIAL_READ_BYTES_MIN: usize = 4 << 10;
 
@@ -123,11 +123,13 @@ impl Blocks {
         {
             return Ok(Some(bytes.slice(start..end)));
         }
-        if let Some((cached_block, chunk, range, Some(bytes))) = &self.cursor.borrow().part
-            && (*cached_block, *chunk) == (name, in_block)
+        if let Some(ChunkPart { place, range, content: Some(bytes), used }) =
+            &mut self.cursor.borrow_mut().part
+            && *place == (name, in_block)
             && range.start <= start
             && end <= range.end
         {
+            *used += end - start;
             return Ok(Some(bytes.slice(start - range.start..end - range.start)));
         }
         let (cache, key) = (self.shared.cache(), self.shared.key(name, Part::Chunk(in_block)));
@@ -162,25 +164,31 @@ impl Blocks {
         }
     }
 
+    /// Announces a search through a chunk, which is then read at once and not in parts.
+    pub(crate) fn expect_scan(&self, block: &Block, layout: &Layout, chunk: u32) {
+        let (place, range) = ((block.meta.number, layout.first_chunk + chunk), 0..usize::MAX);
+        self.cursor.borrow_mut().part = Some(ChunkPart { place, range, content: None, used: CHUNK_BYTES });
+    }
+
     /// How many bytes to read from the record on, unless the whole chunk is needed or worth reading.
     fn part_to_read(&self, block: u64, layout: &Layout, span: RecordSpan) -> Option<usize> {
         let (stored, record) = (layout.chunks[span.chunk as usize].stored, span.end - span.start);
-        let length = self
-            .last_read_before(block, layout, span)
-            .map_or(record, |last| (last * READ_GROWTH).max(SEQUENTIAL_READ_BYTES_MIN).max(record));
         let is_plain = self.shared.chunk_codec(block).is_plain(stored, layout.chunk_length(span.chunk));
-        (is_plain && length < stored as usize).then(|| length.min(stored as usize - span.start))
+        let stored = Some(stored as usize).filter(|stored| is_plain && record < *stored)?;
+        let Some(used) = self.used_before(block, layout, span) else { return Some(record) };
+        let length = (used * READ_GROWTH).max(SEQUENTIAL_READ_BYTES_MIN).max(record);
+        (length * READ_GROWTH <= stored).then(|| length.min(stored - span.start))
     }
 
-    /// The size of the last read, if the reader is sequential: that read was near this record, or of the chunk before it.
-    fn last_read_before(&self, block: u64, layout: &Layout, span: RecordSpan) -> Option<usize> {
+    /// The bytes that a sequential reader has used. Its last read was near this record, or of the chunk before it.
+    fn used_before(&self, block: u64, layout: &Layout, span: RecordSpan) -> Option<usize> {
         let (cursor, place) = (self.cursor.borrow(), (block, layout.first_chunk + span.chunk));
         if cursor.chunk.as_ref().is_some_and(|(block, last, _)| (*block, last + 1) == place) {
             return Some(CHUNK_BYTES);
         }
-        let (block, chunk, last, _) = cursor.part.as_ref()?;
+        let ChunkPart { range: last, used, .. } = cursor.part.as_ref().filter(|part| part.place == place)?;
         let gap = last.start.max(span.start).saturating_sub(last.end.min(span.end));
-        ((*block, *chunk) == place && gap <= SEQUENTIAL_GAP_MAX).then_some(last.len())
+        (gap <= SEQUENTIAL_GAP_MAX).then_some(*used)
     }
 
     /// Reads `length` bytes from the record on, and returns the record. That is short if the file is.
@@ -195,7 +203,9 @@ impl Blocks {
         let offset = u64::from(chunk.at) + HEADER as u64 + span.start as u64;
         let bytes = self.read_block(block, (offset, length), if length > record { READ_AHEAD } else { 0 })?;
         let (range, record) = (span.start..span.start + bytes.len(), bytes.slice(..record.min(bytes.len())));
-        self.cursor.borrow_mut().part = Some((block, layout.first_chunk + span.chunk, range, Some(bytes)));
+        let used = self.used_before(block, layout, span).unwrap_or(0) + record.len();
+        let place = (block, layout.first_chunk + span.chunk);
+        self.cursor.borrow_mut().part = Some(ChunkPart { place, range, content: Some(bytes), used });
         Ok(record)
     }
 
@@ -212,7 +222,7 @@ impl Blocks {
         let whole = |chunk: &ChunkRef| chunk.stored + HEADER as u32;
         let mut length = whole(&first);
         let mut count = 1;
-        let length_max = self.last_read_before(block.meta.number, layout, span).map_or(0, |_| READ_AHEAD);
+        let length_max = self.used_before(block.meta.number, layout, span).map_or(0, |_| READ_AHEAD);
         for chunk in &layout.chunks[number as usize + 1..] {
             if chunk.stored == 0 || chunk.at != first.at + length || length + whole(chunk) > length_max {
                 break;

@@ -180,6 +180,7 @@ impl Query<'_> {
             {
                 let slots = layout.chunk_slots(number as u32);
                 let mut slot = chunk.slot;
+                self.blocks.expect_scan(block, &layout, number as u32);
                 while let Some(live) = block.live_from(slot).filter(|live| *live < slots.end) {
                     let record = self.blocks.record(at, &layout, live)?;
                     if record.is_some_and(|(_, parts)| parts.timestamp >= time) {
