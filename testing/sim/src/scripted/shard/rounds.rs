@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use jetstream::limits::TierLimits;
 use serde_json::{Value, json};
 
-use crate::cluster::{DiskSpeed, LinkSpeed, Outage};
+use crate::cluster::{Conditions, DiskSpeed, LinkSpeed, Outage};
 use crate::message::{ACCOUNT, Message};
 use crate::scripted::testbed::{Testbed, Ticket};
 use crate::time::{MILLISECOND, SECOND};
@@ -49,6 +49,8 @@ fn a_publish_its_delivery_and_the_previous_ack_share_one_round() {
 fn entries_and_time(round_trip: u64, sync: u64, bytes: usize) -> (u64, u64) {
     let mut bed = Testbed::new(3);
     bed.world().set_links(LinkSpeed { latency: round_trip / 2, ..LinkSpeed::UNLIMITED });
+    let conditions = Conditions { network_delay: 1, wal_delay: 1, thread_delay: 1, ..bed.world().conditions };
+    bed.world().conditions = conditions;
     bed.world().hardware.iter_mut().for_each(|own| own.disk = DiskSpeed::syncing_in(sync));
     bed.create_stream("S", 3, json!({}));
     bed.move_leader("S", 0);
@@ -72,12 +74,10 @@ fn entries_and_time(round_trip: u64, sync: u64, bytes: usize) -> (u64, u64) {
 
 #[test]
 fn small_publishes_wait_for_a_quick_round_but_not_for_a_slow_disk_or_a_long_path() {
-    const QUICK: u64 = MILLISECOND / 4;
-    let (entries, time) = entries_and_time(QUICK, QUICK, 10);
+    const QUICK: u64 = MILLISECOND / 2;
+    let (entries, time) = entries_and_time(QUICK, 0, 10);
     assert!(entries == 2 && time < 2 * MILLISECOND, "{entries} entries in {time} ns");
-    for (round_trip, sync, bytes) in
-        [(2 * MILLISECOND, QUICK, 10), (QUICK, SYNC, 10), (QUICK, QUICK, 32 << 10)]
-    {
+    for (round_trip, sync, bytes) in [(2 * MILLISECOND, 0, 10), (QUICK, SYNC, 10), (QUICK, 0, 32 << 10)] {
         let (entries, _) = entries_and_time(round_trip, sync, bytes);
         assert!(entries > 2, "{entries} entries with {round_trip}, {sync} and {bytes}");
     }
