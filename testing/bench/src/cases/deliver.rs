@@ -108,12 +108,13 @@ impl Traffic {
             let published = publish(publisher, load, lead, duration, progress);
             progress.failed.fetch_or(published.is_err(), Ordering::AcqRel);
             progress.total.store(*published.as_ref().unwrap_or(&0), Ordering::Release);
-            let mut end = started;
+            // If the publisher has failed, the readers' errors only follow from that.
+            let (published, mut end) = (published?, started);
             for reader in readers {
                 let Ok(last) = reader.join() else { anyhow::bail!("a subscriber thread panicked") };
                 end = end.max(last?);
             }
-            Ok((published? * progress.received.len() as u64, end - started))
+            Ok((published * progress.received.len() as u64, end - started))
         })
     }
 }
