@@ -11,6 +11,7 @@ mod auth;
 mod backup;
 mod cli;
 mod cluster;
+mod command_growth;
 mod compare;
 mod core_protocol;
 mod domains;

@@ -26,7 +26,7 @@ fn myelin() -> Target {
 }
 
 /// A configuration with a system user. `more` is added to the `backup` block, and may replace its options.
-fn config(endpoint: &str, more: &str) -> String {
+pub(crate) fn config(endpoint: &str, more: &str) -> String {
     format!(
         "jetstream {{ store_dir: \"%DIR%/js\"\n backup {{ url: \"s3://{BUCKET}/nats\", endpoint: \"{endpoint}\"\n \
          access_key_id: \"{ACCESS_KEY_ID}\", secret_access_key: \"{SECRET_ACCESS_KEY}\"\n {more} }} }}\n{ACCOUNTS}"
