@@ -36,6 +36,11 @@ pub fn is_linked(options: &Options) -> bool {
     options.gateway.is_some() || options.leafnodes.listen.is_some() || !options.leafnodes.remotes.is_empty()
 }
 
+/// Whether no other server can connect, or be connected to.
+pub fn is_alone(options: &Options) -> bool {
+    options.cluster.is_none() && !is_linked(options)
+}
+
 /// Whether leafnodes may extend this server's domain. A server without JetStream can pass them on to its cluster.
 pub fn is_offered(options: &Options) -> bool {
     let jetstream = &options.jetstream;

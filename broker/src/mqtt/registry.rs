@@ -3,23 +3,16 @@
 //! A connection claims its session by writing the session record. Every server subscribes to the replies to
 //! those writes, and closes a connection whose own claim is older. A connection that a full store admits without
 //! that write announces itself on the same subjects.
-//!
-//! A connection with nothing to store sends a *probe* instead: a write that the stream always refuses, with the
-//! sequence of the session's record. Every server gets those replies too, in the leader's order. A reply that shows no
-//! record is the connection's claim, and closes the others. It has no sequence, so a connection that hears of another
-//! while it waits for its own reply writes the record after all.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::jetstream::stream::PubAck;
 use hashbrown::HashMap;
-use jetstream::source::short_hash;
 use parking_lot::Mutex;
 use protocol::error::CloseReason;
 use tokio::sync::{OwnedMutexGuard, watch};
 
-use super::store::{Store, shows_no_record};
 use crate::bus::{Account, Bus, Client, Delivery, Handler, MqttEvent};
 
 /// The time in which a connection that is taken over may handle the packets that it has received, and write DISCONNECT.
@@ -27,8 +20,6 @@ const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
 /// The last token of the subject that announces a claim which was not stored.
 pub(super) const UNSTORED: &str = "unstored";
-/// The token that marks the reply to a probe. The hashes of the client identifier and of the domain follow.
-const PROBE: &str = "SQ";
 
 /// The newest connection of each session, by the hash of its identifier.
 #[derive(Debug)]
@@ -37,7 +28,7 @@ pub(super) struct Registry {
     /// The hash of this server's name.
     server: String,
     /// The JetStream domain that stores the sessions, or empty. Mappings may lead to another than the configured one,
-    /// so it follows this server's claims and probes.
+    /// so it follows the replies to this server's claims.
     domain: Mutex<String>,
     slots: Mutex<HashMap<Box<str>, Slot>>,
     /// The sessions whose will waits for its delay. See [`Watch::is_due`].
@@ -47,12 +38,10 @@ pub(super) struct Registry {
 #[derive(Debug)]
 struct Slot {
     client: Arc<Client>,
-    /// The sequence of the client's claim, once that is made. It is zero for one that was not stored.
+    /// The sequence of the client's claim, once that is stored.
     claimed: Option<u64>,
     /// The sequence of the newest claim of any connection.
     newest: u64,
-    /// Whether another server has made a claim without a sequence before the client made its own.
-    is_contested: bool,
     /// Held by a connection for as long as it may change the session.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
@@ -66,16 +55,6 @@ impl Slot {
                 tokio::time::sleep(CLOSE_WITHIN).await;
                 out.abort(CloseReason::DuplicateClientId);
             });
-        }
-    }
-
-    /// Handles another server's claim that has no sequence.
-    fn yield_to_unstored(&mut self) {
-        if self.claimed.is_some() {
-            self.newest = u64::MAX;
-            self.evict();
-        } else {
-            self.is_contested = true;
         }
     }
 
@@ -95,10 +74,8 @@ impl Registry {
             slots: Mutex::default(),
             watches: Mutex::default(),
         });
-        for replies in ["$MQTT.JSA.*.SP.*.*", &format!("$MQTT.JSA.*.{PROBE}.*.*.*")] {
-            let subscribed = bus.subscribe(account, replies.as_bytes(), None, Arc::clone(&registry) as _);
-            assert!(subscribed.is_ok(), "the subject is valid");
-        }
+        let subscribed = bus.subscribe(account, b"$MQTT.JSA.*.SP.*.*", None, Arc::clone(&registry) as _);
+        assert!(subscribed.is_ok(), "the subject is valid");
         registry
     }
 
@@ -147,22 +124,8 @@ impl Registry {
             }
         };
         let client = Arc::clone(client);
-        let slot = Slot { client, claimed: None, newest: 0, is_contested: false, turn: Arc::clone(&turn) };
-        slots.insert(hash.into(), slot);
+        slots.insert(hash.into(), Slot { client, claimed: None, newest: 0, turn: Arc::clone(&turn) });
         Some(turn)
-    }
-
-    /// Handles a claim that has no sequence.
-    fn note_unstored(&self, hash: &str, is_own: bool) {
-        self.watches.lock().remove(hash);
-        if !is_own && let Some(slot) = self.slots.lock().get_mut(hash) {
-            slot.yield_to_unstored();
-        }
-    }
-
-    /// Whether a connection or a delayed will of this server has the session.
-    fn has(&self, hash: &str) -> bool {
-        self.slots.lock().contains_key(hash) || self.watches.lock().contains_key(hash)
     }
 }
 
@@ -172,19 +135,17 @@ impl Handler for Registry {
     }
 
     fn deliver(&self, delivery: &Delivery<'_>) -> bool {
-        let token = |index| subject::tokens(delivery.routed_by).nth(index).unwrap_or_default();
-        let hash = str::from_utf8(token(4)).ok();
+        let hash = subject::tokens(delivery.routed_by).nth(4).and_then(|hash| str::from_utf8(hash).ok());
         let Some(hash) = hash.filter(|_| delivery.origin.client().is_none()) else { return false };
-        let is_own = token(2) == self.server.as_bytes();
-        let reply = &delivery.message.payload[delivery.message.header_len..];
-        if token(3) == PROBE.as_bytes() {
-            let is_in_domain = || token(5) == short_hash(&self.domain.lock()).as_bytes();
-            if self.has(hash) && shows_no_record(reply) && is_in_domain() {
-                self.note_unstored(hash, is_own);
+        let is_own = subject::tokens(delivery.routed_by).nth(2) == Some(self.server.as_bytes());
+        if subject::tokens(delivery.routed_by).nth(5) == Some(UNSTORED.as_bytes()) {
+            self.watches.lock().remove(hash);
+            if let Some(slot) =
+                self.slots.lock().get_mut(hash).filter(|slot| !is_own && slot.claimed.is_some())
+            {
+                slot.newest = u64::MAX;
+                slot.evict();
             }
-            return true;
-        } else if token(5) == UNSTORED.as_bytes() {
-            self.note_unstored(hash, is_own);
             return true;
         }
         if let Some(watch) = self.watches.lock().get(hash) {
@@ -192,7 +153,7 @@ impl Handler for Registry {
         }
         let mut slots = self.slots.lock();
         let Some(slot) = slots.get_mut(hash) else { return true };
-        let ack = serde_json::from_slice::<PubAck>(reply);
+        let ack = serde_json::from_slice::<PubAck>(&delivery.message.payload[delivery.message.header_len..]);
         let Some(ack) = ack.ok().filter(|ack| ack.error.is_none()) else { return true };
         let mut domain = self.domain.lock();
         if is_own {
@@ -237,24 +198,6 @@ pub(super) struct Seat {
 }
 
 impl Seat {
-    /// Claims a session that has no record, without writing one. Returns false if the caller has to write it.
-    pub(super) async fn claim_by_probe(&self, store: &Store) -> bool {
-        let Some(domain) = store.domain_for_probes() else { return false };
-        // A refusal does not name its domain, as an acknowledgement does.
-        let kind = format!("{PROBE}.{}.{}", self.hash, short_hash(&domain));
-        *self.registry.domain.lock() = domain;
-        if !store.probe_session(&self.hash, &kind).await {
-            return false;
-        }
-        let mut slots = self.registry.slots.lock();
-        // A later connection to this server may have the slot already, and then waits for this one to close.
-        let Some(slot) = slots.get_mut(&self.hash).filter(|slot| slot.client.id == self.client) else {
-            return true;
-        };
-        slot.claimed = (slot.newest == 0 && !slot.is_contested).then_some(0);
-        slot.claimed.is_some()
-    }
-
     /// Records the sequence of the connection's claim, and closes it if a newer one is known.
     pub(super) fn set_claimed(&self, sequence: u64) {
         let mut slots = self.registry.slots.lock();

@@ -35,7 +35,7 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const REFUSED_PAUSE_MAX: Duration = Duration::from_millis(800);
 /// Concurrent [`Requests::call`]s per account, so that many connecting clients cannot fill the API queue.
 const CALLS_MAX: usize = 256;
-/// The token of nats-server's reply subjects for a publish. Only those of claims and probes have a meaning here.
+/// The token of nats-server's reply subjects for a publish. Only that of a session claim has a meaning here.
 pub(super) const PLAIN: &str = "MS";
 
 /// The pause after a number of transient refusals. It grows, because JetStream may be overloaded.
@@ -263,17 +263,6 @@ impl Requests {
         };
         let outcome = timeout_at(deadline, attempts).await;
         outcome.map_err(|_| failure.unwrap_or_else(|| StoreError::Unavailable(quoted(request.subject()))))?
-    }
-
-    /// Sends a request that must not be repeated. Returns its reply, if that comes before [`Self::call`] would repeat it.
-    pub(super) async fn call_once(&self, request: &Owned, kind: &str) -> Option<Vec<u8>> {
-        let wait = self.timeout() / 2;
-        let attempt = async {
-            let _permit = self.calls.enter(Some(wait)).await;
-            let mut sent = self.send(&mut Publisher::new(Arc::clone(&self.bus)), request, kind, None);
-            Pending::take(&mut sent).await
-        };
-        tokio::time::timeout(wait, attempt).await.ok()?
     }
 }
 

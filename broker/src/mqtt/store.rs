@@ -7,7 +7,7 @@
 //! fails, the server warns, and still delivers no expired message.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use api::error::jetstream::ErrorCode;
@@ -16,7 +16,6 @@ use api::jetstream::request::{MsgGet, Purge};
 use api::jetstream::stream::{PubAck, StoredMessage};
 use api::jetstream::{MQTT_MESSAGES, metadata};
 use jetstream::source::short_hash;
-use jetstream::{ClusterVersion, Feature};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -76,7 +75,6 @@ pub(super) struct Position {
 pub(super) struct Summary {
     pub(super) state: Contents,
     created: String,
-    domain: String,
     config: Value,
     sources: Option<Vec<IgnoredAny>>,
     cluster: Value,
@@ -130,10 +128,6 @@ pub(super) struct Store {
     allows_ttl: AtomicBool,
     /// Whether `$MQTT_msgs` has shown that Myelin holds it.
     is_held_by_myelin: AtomicBool,
-    /// The cluster version that it has shown last.
-    holder_version: AtomicU8,
-    /// The domain in the last stream info. Mappings may lead to another than the configured one.
-    holder_domain: Mutex<Option<String>>,
     preparing: tokio::sync::Mutex<()>,
     /// The history of the stream of messages for which the sessions have made their consumers.
     messages_history: Mutex<Option<String>>,
@@ -158,8 +152,6 @@ impl Store {
             is_ttl_settled: AtomicBool::new(false),
             allows_ttl: AtomicBool::new(false),
             is_held_by_myelin: AtomicBool::new(false),
-            holder_version: AtomicU8::new(0),
-            holder_domain: Mutex::default(),
             preparing: tokio::sync::Mutex::new(()),
             messages_history: Mutex::default(),
         }
@@ -403,9 +395,8 @@ impl Store {
     }
 
     fn note_holder(&self, messages: &Summary) {
-        let version = messages.config["metadata"][metadata::CLUSTER_VERSION].as_str();
-        self.is_held_by_myelin.fetch_or(version.is_some(), Relaxed);
-        self.holder_version.store(version.and_then(|text| text.parse().ok()).unwrap_or(0), Relaxed);
+        self.is_held_by_myelin
+            .fetch_or(messages.config["metadata"][metadata::CLUSTER_VERSION].is_string(), Relaxed);
     }
 
     /// Whether the stream of messages has begun another history since the last call, or since its first use.
@@ -478,7 +469,6 @@ impl Store {
         if info.cluster["replicas"].is_array() && info.cluster["leader"].is_null() {
             return Err(self.no_info(stream));
         }
-        *self.holder_domain.lock() = Some(info.domain.clone());
         Ok(info)
     }
 
@@ -566,19 +556,17 @@ impl Store {
         Ok(optional::<PubAck>(ack, &[ErrorCode::STREAM_WRONG_LAST_SEQUENCE])?.map(|ack| ack.seq))
     }
 
-    /// The domain that holds the sessions, if all of its servers understand probes.
-    pub(super) fn domain_for_probes(&self) -> Option<String> {
-        let version = ClusterVersion(self.holder_version.load(Relaxed));
-        self.holder_domain.lock().clone().filter(|_| version.allows(Feature::SessionProbes))
-    }
-
-    /// Sends a [probe](super::registry), with `kind` in its reply subject. Returns true if the session has no record,
-    /// and false if it has one or the answer is missing.
-    pub(super) async fn probe_session(&self, hash: &str, kind: &str) -> bool {
+    /// Whether a session is known to have no record. The stream refuses this write with the record's sequence, which
+    /// is quicker than a request to the API.
+    pub(super) async fn lacks_session(&self, hash: &str) -> Result<bool, StoreError> {
         let headers = message::header_block(&[(EXPECTED_SEQUENCE, u64::MAX.to_string().as_bytes())]);
-        let probe = Owned::new(&[self.session_subject(hash).as_bytes()], &headers, b"");
-        // A repetition would announce this connection again, after one that has replaced it.
-        self.requests.call_once(&probe, kind).await.is_some_and(|reply| shows_no_record(&reply))
+        let write = Owned::new(&[self.session_subject(hash).as_bytes()], &headers, b"");
+        match self.requests.call::<PubAck>(&write, PLAIN).await {
+            Err(error) if error.is_transient() || !matches!(error, StoreError::Refused { .. }) => Err(error),
+            outcome => {
+                Ok(outcome.is_err_and(|own| own.has_cause(ErrorCode::STREAM_WRONG_LAST_SEQUENCE, ": 0")))
+            }
+        }
     }
 
     /// Creates a session's consumer, and returns the sequence after which it starts.
@@ -647,12 +635,6 @@ impl Store {
 /// The acknowledgement subject of a pending message whose delivery is not at hand.
 pub(super) fn ack_subject(consumer: &str, sequence: u64) -> String {
     format!("$JS.ACK.{MESSAGES}.{consumer}.1.{sequence}.1.1.0")
-}
-
-/// Whether the reply to a probe says that the session has no record.
-pub(super) fn shows_no_record(reply: &[u8]) -> bool {
-    let ack = serde_json::from_slice::<PubAck>(reply);
-    ack.is_ok_and(|ack| ack.error == Some(ErrorCode::STREAM_WRONG_LAST_SEQUENCE.because(0)))
 }
 
 /// Whether a deletion failed because the message is gone.

@@ -41,8 +41,6 @@ pub enum Feature {
     KeyRules,
     /// Requests that select or count dead letters by fairness key.
     LetterKeys,
-    /// MQTT connections that take a session over without writing its record.
-    SessionProbes,
 }
 
 impl Feature {
@@ -59,7 +57,6 @@ impl Feature {
             | Self::OfflineRemovals
             | Self::PassedJobs
             | Self::LetterKeys
-            | Self::SessionProbes
             | Self::KeyRules => ClusterVersion(7),
         }
     }

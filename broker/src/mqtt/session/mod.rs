@@ -403,11 +403,12 @@ impl Session {
         if self.stored.is_claimed() && !is_replaced {
             let outcome = self.leave().await;
             self.log_failure("Cannot update the session", outcome);
-        } else if self.is_accepted && !self.cx.record.clean {
+        } else if self.is_accepted && self.cx.record.clean {
+            // The new connection deletes the consumers that the record names, but may do so before they are created.
+            let outcome = state::discard(&self.cx, &self.cx.record).await;
+            self.log_failure("Cannot delete the session's consumers", outcome);
+        } else if self.is_accepted {
             let outcome = self.stored.hand_over(&mut self.cx, &self.deliveries.outbox).await;
-            self.log_failure("Cannot update the session", outcome);
-        } else if self.stored.is_claimed() && self.cx.record.clean && self.stored.seat.is_outdated() {
-            let outcome = self.stored.delete_if_left(&self.cx).await;
             self.log_failure("Cannot update the session", outcome);
         }
         self.cx.flush();

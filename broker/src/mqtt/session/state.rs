@@ -3,8 +3,8 @@
 //! Every write of the record names the sequence that it replaces. A connection that has lost its session to
 //! another server therefore cannot change it, even if it missed the announcement of the takeover.
 //!
-//! A clean session has a record only for its will, for its consumers, or to replace an earlier record. One that gets its
-//! first consumer writes the record without announcing it, so that it cannot close a newer connection.
+//! On a server without routes, gateways and leafnodes, no takeover can be missed. A clean session there has a record only
+//! for its will, for its consumers, or to replace an earlier record.
 //!
 //! A clean session replaces an invalid record, and a persistent one gets return code 3. On a full store,
 //! UNSUBSCRIBE works if it frees enough room, and a session of version 5 keeps its earlier expiry time until
@@ -23,6 +23,7 @@ use super::context::Context;
 use super::groups::ensure_consumer;
 use crate::base::clock;
 use crate::bus::MqttOptions;
+use crate::bus::extension::is_alone;
 use crate::mqtt::close::Close;
 use crate::mqtt::group::Group;
 use crate::mqtt::outbox::Outbox;
@@ -35,7 +36,7 @@ use crate::mqtt::settings;
 use crate::mqtt::store::{self, Query, Save};
 
 /// Attempts to write a record that other connections keep changing.
-const ATTEMPTS_MAX: u32 = 16;
+const ATTEMPTS_MAX: usize = 16;
 
 /// A connection's claim on its stored session.
 #[derive(Debug)]
@@ -67,14 +68,15 @@ impl StoredSession {
         has_will: bool,
     ) -> Result<Option<Unacknowledged>, Close> {
         let store = &cx.account.store;
-        // A will needs the record, which tells a server that has missed a takeover to drop it.
-        let stores_nothing = cx.record.expiry == Some(0) && !has_will;
+        let stores_nothing =
+            cx.record.expiry == Some(0) && !has_will && is_alone(&cx.clients.bus().options());
         if stores_nothing && !cx.connect_options.clean_start {
             store.refresh_domains().await?;
         }
         store.move_session(&self.seat.hash).await?;
-        if stores_nothing && self.seat.claim_by_probe(store).await {
+        if stores_nothing && store.lacks_session(&self.seat.hash).await? {
             cx.record.clean = true;
+            self.seat.set_claimed(0);
             return Ok(None);
         }
         Box::pin(self.claim_by_write(cx)).await
@@ -282,15 +284,9 @@ impl StoredSession {
                 cx.record.exchanges = Vec::new();
                 return Ok(Ok(()));
             }
-            let may_be_newer = !self.is_claimed() && !self.seat.is_outdated();
+            // The conflict may be with an attempt whose reply was lost.
             match self.load(cx).await? {
-                // The conflict was with an attempt whose reply was lost.
                 (sequence, Some(stored)) if stored.owner == cx.record.owner => previous = sequence,
-                // The connection that this one has replaced may have written its first record too late. It deletes that.
-                (0, None) if may_be_newer => {}
-                (_, Some(stored)) if may_be_newer && stored.clean => {
-                    tokio::time::sleep(cx.settings.timeout / ATTEMPTS_MAX).await
-                }
                 _ => break,
             }
         }
@@ -310,17 +306,6 @@ impl StoredSession {
     pub(super) async fn delete(&self, cx: &Context) -> Result<(), Close> {
         discard(cx, &cx.record).await?;
         Ok(cx.account.store.delete(store::SESSIONS, self.sequence).await?)
-    }
-
-    /// Deletes a clean session that another server has taken over without finding its record.
-    pub(super) async fn delete_if_left(&mut self, cx: &Context) -> Result<(), Close> {
-        match self.load(cx).await? {
-            (sequence, Some(stored)) if stored.owner == cx.record.owner => {
-                self.sequence = sequence;
-                self.delete(cx).await
-            }
-            _ => Ok(()),
-        }
     }
 
     /// Stores the deadline and the open exchanges of a session that outlives its connection. Returns whether DISCONNECT
@@ -382,7 +367,7 @@ pub(super) async fn delete_retired(cx: &Context, record: &Record) -> Result<(), 
 }
 
 /// Deletes everything of a session except its record.
-async fn discard(cx: &Context, record: &Record) -> Result<(), Close> {
+pub(super) async fn discard(cx: &Context, record: &Record) -> Result<(), Close> {
     delete_retired(cx, record).await?;
     let store = &cx.account.store;
     let of_messages = record.cons.iter().map(|consumer| (store::MESSAGES, consumer));

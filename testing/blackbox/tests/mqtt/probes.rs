@@ -1,4 +1,4 @@
-//! Clean sessions that store nothing: they write no record, and still take over and are taken over.
+//! Takeovers of a session, and the clean sessions of a single server, which need no record for that.
 
 use testkit::jetstream_cluster::JetStreamCluster;
 use testkit::{Client, Network, Server, Site, Target, Wire};
@@ -89,11 +89,13 @@ async fn a_will_a_consumer_or_an_earlier_record_needs_a_write() {
 #[tokio::test]
 async fn every_kind_of_connection_takes_over_from_every_other() {
     let cluster = start(&Target::myelin()).await;
-    assert_eq!(session_writes(&cluster[0]).await, 0);
+    assert!(session_writes(&cluster[0]).await > 0);
     lead_all(&cluster, 0).await;
     for (from, to) in [(0, 1), (1, 0), (1, 2), (2, 2)] {
         assert_takeovers(&format!("{from}{to}"), &cluster[from], &cluster[to]).await;
     }
+    let alone = myelin("", "").await;
+    assert_takeovers("alone", &alone, &alone).await;
 }
 
 #[tokio::test]
@@ -104,7 +106,6 @@ async fn long_connections_take_over_between_releases_during_an_upgrade() {
     cluster.upgrade(0..1, &Target::myelin()).await;
     assert_takeovers("up", &cluster[1], &cluster[0]).await;
     assert_takeovers("down", &cluster[0], &cluster[1]).await;
-    // The cluster version does not cover a leafnode.
     assert_takeovers_with_leaf(&previous, &block("js_domain: hub")).await;
 }
 
@@ -138,7 +139,7 @@ async fn another_domain_has_its_own_client_ids() {
     let network = Network::start(vec![site("hub").hub(""), site("edge").leaf_of("hub", "", "")]).await;
     let mut first = Connect::clean("c").eventually_to(&network["edge"][0]).await;
     first.subscribe("a", 0).await;
-    // The hub knows of the edge's interest in probes once it knows of this later subscription.
+    // The hub knows of the edge's interest in claims once it knows of this later subscription.
     let mut watcher = Client::ready(&network["hub"][0]).await;
     testkit::eventually("the hub knows of the subscription", async || {
         watcher.publish("a", "ready").await;
@@ -206,17 +207,31 @@ async fn a_subscription_that_crosses_a_takeover_neither_closes_the_newer_connect
     let (hub, edge) = hub_and_edge().await;
     let mut publisher = Connect::clean("p").to(&hub).await;
     let mut old = Connect::clean("c").eventually_to(&edge).await;
-    let mut new = Connect::clean("c").to(&hub).await;
+    let written = session_writes(&hub).await;
     old.send(subscribe_with_qos_1()).await;
-    // An edge that is held up may hear of the takeover first, and then writes nothing.
-    tokio::select! {
-        () = await_state(&hub, "$MQTT_sess", "last_seq", 1) => {}
-        () = async { while old.next().await.is_some() {} } => {}
-    }
+    // The record now names a consumer, which the edge creates a round trip later.
+    await_state(&hub, "$MQTT_sess", "last_seq", written + 1).await;
+    let mut new = Connect::clean("c").to(&hub).await;
+    while old.next().await.is_some() {}
     assert_owns_session(&mut new, &mut publisher, "a").await;
     new.disconnect().await;
+    publisher.disconnect().await;
     await_state(&hub, "$MQTT_msgs", "consumer_count", 0).await;
     await_state(&hub, "$MQTT_sess", "messages", 0).await;
+}
+
+#[tokio::test]
+async fn a_connection_whose_server_missed_the_takeover_cannot_keep_the_session() {
+    let cluster = start_with(&Target::myelin(), "js_api_timeout: 5s").await;
+    lead_all(&cluster, 1).await;
+    let mut old = Connect::clean("c").eventually_to(&cluster[0]).await;
+    cluster.isolate(0);
+    let mut new = Connect::clean("c").eventually_to(&cluster[1]).await;
+    cluster.heal();
+    cluster.await_healthy().await;
+    old.send(subscribe_with_qos_1()).await;
+    old.expect_closed().await;
+    assert_owns_session(&mut new, &mut Connect::clean("p").to(&cluster[1]).await, "a").await;
 }
 
 #[tokio::test]

@@ -13,7 +13,6 @@ use testkit::{Builder, Server, Target};
 use super::client::Connect;
 use crate::jetstream::old_stores::unpack;
 use crate::mqtt::client::{self as old, PUBACK, QOS_1};
-use crate::mqtt::probes::session_writes;
 use crate::mqtt::{api, block, short_hash};
 
 fn config(store: &tempfile::TempDir, finalize_after: &str) -> String {
@@ -62,22 +61,6 @@ async fn a_stored_session_resumes_before_and_after_finalization() {
         publisher.publish(QOS_1, "cmnd/lamp", "new").await;
         lamp.consume(QOS_1, "cmnd/lamp", "new").await;
         lamp.expect_silence().await;
-    }
-}
-
-/// The last release ignores probes, and has connections without a record while its store is full.
-#[tokio::test]
-async fn a_session_that_stores_nothing_is_written_until_finalization() {
-    for is_finalized in [false, true] {
-        let store = unpack("mqtt-sessions.tar.gz");
-        let mut server = start(&store).await;
-        if is_finalized {
-            finalize(&mut server, &store).await;
-        }
-        let _first = Connect::new("first").to(&server).await;
-        let before = session_writes(&server).await;
-        let _client = Connect::new("c").to(&server).await;
-        assert_eq!(session_writes(&server).await - before, u64::from(!is_finalized));
     }
 }
 
