@@ -9,13 +9,13 @@ mod domains;
 mod imports;
 mod links;
 mod messages;
-mod probes;
 mod programs;
 mod qos;
 mod releases;
 mod retained;
 mod round_trips;
 mod sessions;
+mod takeovers;
 mod version_5;
 
 use serde_json::Value;

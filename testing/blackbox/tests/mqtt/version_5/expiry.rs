@@ -179,7 +179,7 @@ async fn only_a_session_that_outlives_its_connection_is_written() {
     let mut open = Vec::new();
     for (connect, writes) in cases {
         open.push(connect.to(&server).await);
-        assert_eq!(crate::mqtt::probes::session_writes(&server).await, writes);
+        assert_eq!(crate::mqtt::takeovers::session_writes(&server).await, writes);
     }
     // Without a clean start, even a connection without an expiry interval continues a stored session.
     assert!(Connect::lasting("c", 0).to(&server).await.session_present);
