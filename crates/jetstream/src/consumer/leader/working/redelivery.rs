@@ -13,7 +13,7 @@ use crate::consumer::leader::receiver::Idle;
 use crate::consumer::leader::scheduler::Scheduler;
 use crate::consumer::state::agenda::Agenda;
 use crate::consumer::state::command::Operation;
-use crate::consumer::state::job::Event;
+use crate::consumer::state::job::{Event, JobState};
 use crate::consumer::state::progress::{Cause, Holder};
 use crate::consumer::state::replays::Signer;
 use crate::consumer::subjects::AckTokens;
@@ -121,9 +121,9 @@ impl WorkingCopy {
         self.report.delivered_at = Some(now);
     }
 
-    /// Restarts a message's ack wait. A redelivery that is queued stays queued.
+    /// Restarts a message's ack wait. A redelivery that is queued stays queued, and one that is delayed keeps its time.
     pub(crate) fn postpone(&mut self, job: u64, at: Timestamp) {
-        if !self.state.is_given_up(job)
+        if !matches!(self.state.state_of(job), JobState::GivenUp | JobState::Delayed)
             && (self.apply(job, &Event::Postpone(at), None).is_some() || self.displaced.postpone(job, at))
         {
             self.journal.record(Operation::Postponed { sequence: job, at }, at);
