@@ -21,6 +21,8 @@ use crate::consumer::{Consumer, RemoveReason, Sequences};
 const FILTERS_BYTES_MAX: usize = 64 << 10;
 /// The memory of a filter besides its text.
 const FILTER_BYTES: usize = 48;
+/// The index of the filters takes about this many times their memory.
+const INDEX_FACTOR: usize = 2;
 const ALL_SUBJECTS: &str = ">";
 
 /// It begins with [`Command::RecordJobs`](crate::command::Command::RecordJobs), or with a restore.
@@ -42,7 +44,7 @@ impl JobRecord {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.finished.bytes() + self.filters_bytes
+        self.finished.bytes() + (1 + INDEX_FACTOR) * self.filters_bytes
     }
 
     fn remember(&mut self, filter: &str) {
@@ -54,6 +56,12 @@ impl JobRecord {
             (self.filters, self.filters_bytes) = Default::default();
             self.remember(ALL_SUBJECTS);
         }
+    }
+
+    fn has_filter_for(&self, subject: &[u8]) -> bool {
+        self.index
+            .get_or_init(|| self.filters.iter().map(|filter| filter.as_bytes()).collect())
+            .matches(subject)
     }
 
     /// Follows the removal of a message.
@@ -137,10 +145,7 @@ impl ReplicatedState {
 
     /// Whether the unfinished messages of a subject are jobs, even if no worker's filter matches them now.
     pub(crate) fn has_had_worker(&self, subject: &[u8]) -> bool {
-        self.job_record.as_ref().is_some_and(|record| {
-            let filters = || record.filters.iter().map(|filter| filter.as_bytes()).collect();
-            record.index.get_or_init(filters).matches(subject)
-        })
+        self.job_record.as_ref().is_some_and(|record| record.has_filter_for(subject))
     }
 
     /// Remembers the filters of a worker that is deleted or gets others.
@@ -176,5 +181,23 @@ impl ReplicatedState {
     /// Whether a finished job has to stay. The dead letters of the consumer `except` do not count.
     pub(super) fn keeps_finished(&self, job: u64, subject: &[u8], except: Option<u64>) -> bool {
         self.dead_letters.is_held(job, except) || self.consumers.needs_copy(job, subject)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_index_follows_each_new_filter_until_all_subjects_count() {
+        let mut record = JobRecord::default();
+        for number in 0..100 {
+            let subject = format!("jobs.{number}.new");
+            assert!(!record.has_filter_for(subject.as_bytes()));
+            record.remember(&format!("jobs.{number}.*"));
+            assert!(record.has_filter_for(subject.as_bytes()) && record.has_filter_for(b"jobs.0.old"));
+        }
+        (100..2000).for_each(|number| record.remember(&format!("jobs.{number}.*")));
+        assert!(record.has_filter_for(b"other"));
     }
 }
