@@ -328,8 +328,7 @@ impl Wal {
 /// writes that created them, and each later write and sync processes whole folios. The pieces are therefore
 /// much smaller than those writes.
 fn write_zeros(file: &dyn File, mut space: Range<u64>, write_bytes: usize) -> Result<(), Error> {
-    let piece =
-        ((write_bytes / PIECES_PER_WRITE) as u64).next_power_of_two().clamp(ZEROS_BYTES_MIN, GROW_BYTES);
+    let piece = ((write_bytes / PIECES_PER_WRITE) as u64).next_power_of_two().max(ZEROS_BYTES_MIN);
     let zeros = vec![0; piece as usize];
     while !space.is_empty() {
         let end = (space.start + 1).next_multiple_of(piece).min(space.end);

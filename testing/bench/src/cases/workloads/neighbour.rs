@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::rig::Rig;
 use crate::cases::Settings;
+use crate::cluster::poll;
 use crate::driver::Driver;
 use crate::measure::{Measure, Unit};
 use crate::store::{block_space, evict, flush_device};
@@ -49,8 +50,11 @@ pub(super) fn quiet_stream(rig: &Rig<'_>, settings: &Settings, neighbour: Neighb
         Neighbour::Import => rate = Some(rig.run(&import)?.bytes_per_second()),
         Neighbour::Rescale([from, to]) => {
             rescale(rig, to)?;
-            rate = (to > from).then(|| bytes as f64 / began.elapsed().as_secs_f64());
-            await_deletion(rig, to, bytes)?;
+            if to > from {
+                rate = Some(bytes as f64 / began.elapsed().as_secs_f64());
+            } else {
+                await_deletion(rig, to, bytes)?;
+            }
         }
     }
     thread::sleep(settings.duration.saturating_sub(began.elapsed()));
@@ -62,16 +66,13 @@ pub(super) fn quiet_stream(rig: &Rig<'_>, settings: &Settings, neighbour: Neighb
 
 /// Waits until only so many servers have the bulk stream's blocks, and the volumes have recorded that.
 fn await_deletion(rig: &Rig<'_>, copies: usize, bytes: u64) -> Result<()> {
-    let began = Instant::now();
-    loop {
+    poll(DELETION_TIME_MAX, || {
         let blocks = rig.servers.iter().map(|server| block_space(&server.store()));
         let holders = blocks.collect::<Result<Vec<_>>>()?.into_iter().filter(|own| *own > bytes / 10).count();
-        if holders <= copies {
-            return rig.servers.iter().try_for_each(|server| flush_device(&server.store()).map(drop));
-        }
-        ensure!(began.elapsed() < DELETION_TIME_MAX, "{holders} servers still have the bulk stream's files");
-        thread::sleep(Duration::from_millis(100));
-    }
+        ensure!(holders <= copies, "{holders} servers still have the bulk stream's files");
+        Ok(())
+    })?;
+    rig.servers.iter().try_for_each(|server| flush_device(&server.store()).map(drop))
 }
 
 /// Changes the bulk stream's replicas, and waits until they are all current.
