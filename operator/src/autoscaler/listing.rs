@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Mutex;
 
+/// Its callers share one request at a time.
 #[derive(Default)]
 pub struct Listing<T>(Mutex<Last<T>>);
 
