@@ -561,6 +561,10 @@ impl Store {
     pub(super) async fn lacks_session(&self, hash: &str) -> Result<bool, StoreError> {
         let headers = message::header_block(&[(EXPECTED_SEQUENCE, u64::MAX.to_string().as_bytes())]);
         let write = Owned::new(&[self.session_subject(hash).as_bytes()], &headers, b"");
+        // Only the API tells that the stream is gone.
+        if !self.requests.has_receiver(write.subject()) {
+            return Ok(false);
+        }
         match self.requests.call::<PubAck>(&write, PLAIN).await {
             Err(error) if error.is_transient() || !matches!(error, StoreError::Refused { .. }) => Err(error),
             outcome => {

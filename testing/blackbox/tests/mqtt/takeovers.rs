@@ -87,6 +87,15 @@ async fn a_will_a_consumer_or_an_earlier_record_needs_a_write() {
 }
 
 #[tokio::test]
+async fn clean_sessions_alone_bring_a_deleted_stream_of_sessions_back() {
+    let server = myelin("", "").await;
+    Connect::clean("c").to(&server).await.disconnect().await;
+    assert_eq!(api(&server, "STREAM.DELETE.$MQTT_sess", "").await["success"], true);
+    Connect::clean("c").eventually_to(&server).await.subscribe("a", 1).await;
+    assert_eq!(session_writes(&server).await, 1);
+}
+
+#[tokio::test]
 async fn every_kind_of_connection_takes_over_from_every_other() {
     let cluster = start(&Target::myelin()).await;
     assert!(session_writes(&cluster[0]).await > 0);
