@@ -73,7 +73,7 @@ impl Leader {
             }
             Verb::Progress => {
                 self.statistics.get_or_insert_default().note_progress(working.state(), sequence);
-                working.postpone(sequence, now);
+                working.postpone(ack, now);
                 working.report.delivered_at = Some(now);
             }
             // A confirmation would promise a dead letter that will never be written.

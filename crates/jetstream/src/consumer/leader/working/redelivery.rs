@@ -121,9 +121,14 @@ impl WorkingCopy {
         self.report.delivered_at = Some(now);
     }
 
-    /// Restarts a message's ack wait. A redelivery that is queued stays queued, and one that is delayed keeps its time.
-    pub(crate) fn postpone(&mut self, job: u64, at: Timestamp) {
-        if !matches!(self.state.state_of(job), JobState::GivenUp | JobState::Delayed)
+    /// Restarts a message's ack wait. A redelivery that is queued stays queued. The worker of an earlier attempt cannot
+    /// change the delay that follows a later one.
+    pub(crate) fn postpone(&mut self, ack: AckTokens, at: Timestamp) {
+        let (job, state) = (ack.stream_sequence, self.state.state_of(ack.stream_sequence));
+        let is_outdated =
+            || self.state.pending.get(&job).is_some_and(|own| ack.deliveries < u64::from(own.count));
+        if state != JobState::GivenUp
+            && !(state == JobState::Delayed && is_outdated())
             && (self.apply(job, &Event::Postpone(at), None).is_some() || self.displaced.postpone(job, at))
         {
             self.journal.record(Operation::Postponed { sequence: job, at }, at);
