@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use api::jetstream::stream::{StreamConfig, StreamState};
 use jetstream::Stream;
-use jetstream::consumer::Consumer;
+use jetstream::consumer::{Consumer, ListingRoom};
 use jetstream::snapshot::document::SourcePosition;
 use jetstream::snapshot::extras::Extras;
 use jetstream::stream::{backup, transfer};
@@ -134,12 +134,12 @@ impl Capture {
     /// The manifest, without segments.
     pub(crate) fn manifest(&mut self, stream: &StreamId, epoch: Epoch) -> Result<Manifest, Error> {
         let live = self.live()?;
-        let mut consumers = Vec::new();
+        let (mut consumers, mut room) = (Vec::new(), ListingRoom::default());
         for bytes in std::mem::take(&mut self.consumers) {
             let consumer = Consumer::restore(&bytes).map_err(|error| Error::Stream(error.to_string()))?;
             consumers.push((
                 consumer.name().to_string(),
-                consumer.document(consumer.ack_floor(), self.state.last_seq),
+                consumer.document_within(consumer.ack_floor(), self.state.last_seq, &mut room),
             ));
         }
         Ok(Manifest {

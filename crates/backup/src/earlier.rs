@@ -160,11 +160,7 @@ fn count_missing(point: &Manifest, later: &Manifest) -> u64 {
 
 /// The deliveries that a consumer has finished since the point.
 fn count_acks_since(point: &Manifest, name: &str, consumer: &ConsumerDocument) -> u64 {
-    let finished = |own: &ConsumerDocument| {
-        own.state
-            .as_ref()
-            .map_or(0, |own| own.delivered.consumer_seq.saturating_sub(own.pending.len() as u64))
-    };
+    let finished = |own: &ConsumerDocument| own.state.as_ref().map_or(0, |own| own.finished_deliveries());
     finished(consumer).saturating_sub(point.consumer(name).map_or(0, finished))
 }
 

@@ -32,7 +32,7 @@ pub(crate) use leader::job_query::JobQuery;
 pub use leader::wire::{CONSUMER_DELETED, LEADERSHIP_CHANGE};
 pub(crate) use replay::{Admission, Author};
 pub use state::apply::Applied;
-pub use state::backup::DocumentError;
+pub use state::backup::{DocumentError, ListingRoom};
 pub use state::checkpoint::StateError;
 pub use state::format::FormatError;
 pub(crate) use state::initial_list::Size;

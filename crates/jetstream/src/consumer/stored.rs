@@ -57,7 +57,17 @@ impl Consumer {
 
     /// The consumer in a backup of the stream up to `last`. `floor` is the reported ack floor.
     pub fn document(&self, floor: Position, last: u64) -> ConsumerDocument {
-        let mut document = backup::document(self.config(), self.view().0, floor, last);
+        self.document_within(floor, last, &mut backup::ListingRoom::default())
+    }
+
+    /// The same for one of many documents that are kept together.
+    pub fn document_within(
+        &self,
+        floor: Position,
+        last: u64,
+        room: &mut backup::ListingRoom,
+    ) -> ConsumerDocument {
+        let mut document = backup::document(self.config(), self.view().0, floor, last, room);
         if let (Some(state), DeliverPolicy::LastPerSubject) =
             (&mut document.state, self.config().deliver_policy)
         {

@@ -49,6 +49,22 @@ pub enum DocumentError {
     },
 }
 
+/// The number of parked messages that further documents may list. Documents that are in memory together share one.
+#[derive(Debug)]
+pub struct ListingRoom(usize);
+
+impl Default for ListingRoom {
+    fn default() -> Self {
+        Self(PARKED_LISTED_MAX)
+    }
+}
+
+impl ListingRoom {
+    fn take(&mut self, count: usize) -> bool {
+        self.0.checked_sub(count).map(|left| self.0 = left).is_some()
+    }
+}
+
 /// The consumer as if the stream ended at `last`. `floor` is the reported ack floor, which can lag behind
 /// the state.
 pub(crate) fn document(
@@ -56,10 +72,11 @@ pub(crate) fn document(
     state: &State,
     floor: Position,
     last: u64,
+    room: &mut ListingRoom,
 ) -> ConsumerDocument {
     let mut passed = Vec::new();
     state.passed.iter().for_each(|own| own.encode(&mut passed));
-    let state = match state.parked.first().filter(|_| state.parked.len() > PARKED_LISTED_MAX) {
+    let state = match state.parked.first().filter(|_| !room.take(state.parked.len())) {
         None => listed(state, &state.parked, floor, last),
         Some(first) => {
             let mut exact = listed(state, &Sequences::default(), floor, last);
@@ -69,6 +86,15 @@ pub(crate) fn document(
         }
     };
     ConsumerDocument { config: Some(config.clone()), state: Some(ConsumerState { passed, ..state }) }
+}
+
+impl ConsumerState {
+    /// The deliveries that are no longer pending, whichever way the parked messages are written.
+    pub fn finished_deliveries(&self) -> u64 {
+        let state = self.exact.as_deref().unwrap_or(self);
+        let delivered = state.pending.values().filter(|own| own.timestamp != NEVER_DELIVERED.0);
+        state.delivered.consumer_seq.saturating_sub(delivered.count() as u64)
+    }
 }
 
 /// The state up to `last`, with `parked` among the pending messages.
@@ -254,6 +280,10 @@ mod tests {
         }
     }
 
+    fn document(config: &ConsumerConfig, state: &State, floor: Position, last: u64) -> ConsumerDocument {
+        super::document(config, state, floor, last, &mut ListingRoom::default())
+    }
+
     fn consumer() -> State {
         let document = ConsumerState {
             delivered: Pair { consumer_seq: 9, stream_seq: 20 },
@@ -267,6 +297,17 @@ mod tests {
             ..ConsumerState::default()
         };
         read(&config(), &document, (10, 30)).unwrap()
+    }
+
+    #[test]
+    fn documents_that_share_their_room_list_only_so_many_parked_messages_and_lose_none() {
+        let (mut consumer, mut room) = (consumer(), ListingRoom(7));
+        consumer.parked.extend([16, 17, 19]);
+        for listed in [5, 5, 2, 2] {
+            let state = super::document(&config(), &consumer, consumer.floor(), 30, &mut room).state.unwrap();
+            assert_eq!((state.pending.len(), state.finished_deliveries()), (listed, 7));
+            assert_eq!(read(&config(), &state, (10, 30)).unwrap(), consumer);
+        }
     }
 
     #[test]
