@@ -22,6 +22,7 @@ pub(super) fn check(view: &View<'_>, subject: &[u8]) -> Result<(), Rejection> {
         }
         if jobs >= backlog.limit as u64 {
             let remedy = match jobs > backlog.jobs as u64 {
+                _ if backlog.limit == 0 => "the key accepts no new jobs until that rule changes",
                 true => "this batch would exceed that, so send a smaller one or wait for jobs to finish",
                 false => "publish again when some have finished",
             };
