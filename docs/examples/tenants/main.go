@@ -9,7 +9,9 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"os/signal"
 	"strconv"
+	"syscall"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -31,8 +33,11 @@ func work(ctx context.Context, js jetstream.JetStream) error {
 	if err != nil {
 		return err
 	}
-	for {
-		job, err := consumer.Next()
+	// After SIGTERM, it finishes its job and takes no other.
+	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
+	defer stop()
+	for ctx.Err() == nil {
+		job, err := consumer.Next(jetstream.FetchMaxWait(5 * time.Second))
 		if err == nil {
 			err = answer(js.Conn(), job)
 		}
@@ -41,6 +46,7 @@ func work(ctx context.Context, js jetstream.JetStream) error {
 			time.Sleep(time.Second)
 		}
 	}
+	return js.Conn().Flush()
 }
 
 func answer(connection *nats.Conn, job jetstream.Msg) error {

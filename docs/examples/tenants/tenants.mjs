@@ -23,15 +23,19 @@ async function submit(js, tenant, id, pages) {
 /** @param {NatsConnection} connection */
 async function work(connection) {
   const consumer = await jetstream(connection).consumers.get("jobs", "workers");
-  for (;;) {
+  // After SIGTERM, it finishes its job and takes no other.
+  const stopping = new AbortController();
+  process.once("SIGTERM", () => stopping.abort());
+  while (!stopping.signal.aborted) {
     try {
-      const job = await consumer.next();
+      const job = await consumer.next({ expires: 5000 });
       if (job) await answer(connection, job);
     } catch (error) {
       console.error(error);
       await sleep(1000);
     }
   }
+  await connection.flush();
 }
 
 /** @param {NatsConnection} connection @param {JsMsg} job */

@@ -4,6 +4,7 @@ import asyncio
 import json
 import logging
 import os
+import signal
 import sys
 
 import nats
@@ -27,7 +28,10 @@ async def submit(js: JetStreamContext, tenant: str, job: str, pages: str) -> str
 # Section: work
 async def work(connection: Client) -> None:
     consumer = await connection.jetstream().pull_subscribe_bind("workers", "jobs")
-    while True:
+    # After SIGTERM, it finishes its job and takes no other.
+    stopping = asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopping.set)
+    while not stopping.is_set():
         try:
             for job in await consumer.fetch(1):
                 await answer(connection, job)
@@ -36,6 +40,7 @@ async def work(connection: Client) -> None:
         except nats.errors.Error as error:
             logging.warning(error)
             await asyncio.sleep(1)
+    await connection.flush()
 
 
 async def answer(connection: Client, job: Msg) -> None:

@@ -114,6 +114,15 @@ async fn serve_tenants_in(language: Language) {
     for line in blocks(rest, "text")[0].lines() {
         assert_eq!(printed.next_line().await.unwrap().as_deref(), Some(line));
     }
+    // SIGTERM lets the running job finish.
+    terminal
+        .follow("```sh\ntenants submit dyno 4 100\nmyelin jobs list jobs workers\n# jobs.dyno.4 running\n```")
+        .await;
+    let mut worker = terminal.background.take().unwrap();
+    terminal.run(&format!("kill {}", worker.id().unwrap()), &[]).await.unwrap();
+    assert_eq!(printed.next_line().await.unwrap().as_deref(), Some("jobs.dyno.4 from app: done"));
+    assert!(worker.wait().await.unwrap().success());
+    terminal.follow("```sh\nmyelin jobs list jobs workers\n# 0 jobs listed\n```").await;
 }
 
 /// The `ack_wait` and `backoff` of a consumer `workers` in seconds, and its `nak_policy`.
