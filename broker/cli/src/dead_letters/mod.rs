@@ -232,11 +232,12 @@ async fn add_pages(
 }
 
 fn list(options: &Options, letter: &Summary) {
-    let Summary { seq, stream, consumer, original_subject, reason, .. } = letter;
-    match options.is_json {
-        true => print(&printable_json(&json!(letter))),
-        false => print(&printable(&format!("{seq}  {stream}/{consumer}  {original_subject}  {reason}"))),
+    if options.is_json {
+        return print(&printable_json(&json!(letter)));
     }
+    let Summary { seq, time, stream, consumer, key, original_subject, reason, .. } = letter;
+    let key = if key.is_empty() { String::new() } else { format!("  key={key}") };
+    print(&printable(&format!("{seq}  {time}  {stream}/{consumer}{key}  {original_subject}  {reason}")));
 }
 
 fn report(options: &Options, total: &mut Page) {

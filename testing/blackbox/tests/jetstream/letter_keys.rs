@@ -43,11 +43,15 @@ async fn a_key_selects_only_its_own_letters() {
     set_key(&mut js, "tokens:2").await;
     add_letters(&mut js, &["work.acme.1", "work.acme2.1", "work.bolt.1", "work.acme.2"]).await;
     assert_eq!(keys(&mut js).await, json!([null, "acme", "acme2", "bolt", "acme"]));
+    let stored = js.ok("STREAM.MSG.GET.DEAD", json!({"seq": 4})).await["message"]["time"].clone();
+    let line =
+        format!("4  {}  WORK/w  key=bolt  work.bolt.1  terminated no database", stored.as_str().unwrap());
+    expect(&server, "list DEAD --fairness-key bolt", 0, &format!("{line}\n1 dead letter listed")).await;
     for (arguments, code, text) in [
         ("count DEAD --by-key", 0, "COUNT  CONSUMER  KEY\n  2      WORK/w    acme\n  1      WORK/w\n"),
         ("count DEAD", 0, "5      WORK/w    terminated no database"),
         ("count DEAD --fairness-key *", 0, "0 dead letters"),
-        ("list DEAD --fairness-key bolt", 0, "work.bolt.1  terminated no database\n1 dead letter listed"),
+        ("list DEAD --limit 1", 0, "WORK/w  work.acme.0  terminated no database\n1 dead letter listed"),
         ("replay DEAD --by-key", 2, "--by-key is an option of count"),
         ("replay DEAD --key acme", 2, "use --fairness-key"),
         ("discard DEAD --force --fairness-key=", 2, "a value is required"),
@@ -86,7 +90,7 @@ async fn a_count_by_key_has_a_bounded_number_of_groups_and_no_terminal_escapes()
     let server = jetstream::server(&Target::myelin()).await;
     let mut js = queue(&server, "tokens:2").await;
     add_letters(&mut js, &["work.a\u{1b}\u{9b}b"]).await;
-    for arguments in ["count DEAD --by-key", "count DEAD --by-key --json", "list DEAD --json"] {
+    for arguments in ["count DEAD --by-key", "count DEAD --by-key --json", "list DEAD", "list DEAD --json"] {
         let printed = String::from_utf8(command(&server, arguments).output().await.unwrap().stdout).unwrap();
         assert!(printed.contains("9b") && !printed.contains(['\u{1b}', '\u{9b}']), "{printed:?}");
     }
