@@ -154,3 +154,16 @@ scenario('a limit that a Kubernetes resource sets names that resource and its fi
     assert.equal(await button(page, 'Raise the limit').count(), 0);
   }
 });
+
+scenario('failing jobs are listed before a consumer without readers', async (page) => {
+  await create('SORTED_A');
+  await api(client, 'STREAM.CREATE.SORTED_B', { name: 'SORTED_B' });
+  await addConsumer(client, 'SORTED_B', 'w');
+  for (let index = 0; index < 20; index++) {
+    await store(client, 'SORTED_B', '');
+    (await take(client, 'SORTED_B.w')).respond(`-NAK {"delay": ${3600e9}}`);
+  }
+  await go(page, '?problems=all', 'SORTED_B');
+  const rows = await page.locator('.problem', { hasText: 'SORTED_' }).allInnerTexts();
+  assert.match(rows.join(), /^Failing\s+SORTED_B.*,No readers\s+SORTED_A/s);
+});
