@@ -115,7 +115,10 @@ impl Leader {
         match outcome {
             Outcome::Expired => self.expirer.command_applied(),
             Outcome::Purged { .. } => skip_purged(ctx, &std::mem::take(&mut self.purged)),
-            Outcome::ConsumerConfigured { id } => self.watchers.consumer_configured(ctx, id),
+            Outcome::ConsumerConfigured { id } => {
+                self.watchers.consumer_configured(ctx, id);
+                self.proposer.count_in_backlogs(ctx, id);
+            }
             Outcome::Imported => self.proposer.reload_last_id(&ctx.state),
             Outcome::Updated => {
                 self.must_align_consumers = true;

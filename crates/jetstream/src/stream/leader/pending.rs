@@ -219,7 +219,7 @@ impl PendingCommands {
         found.map(|message| message.sequence)
     }
 
-    fn iter_messages(&self) -> impl DoubleEndedIterator<Item = &PendingMessage> {
+    pub(super) fn iter_messages(&self) -> impl DoubleEndedIterator<Item = &PendingMessage> {
         self.queue.iter().filter_map(|command| match command {
             PendingCommand::Message(message) => Some(message),
             _ => None,

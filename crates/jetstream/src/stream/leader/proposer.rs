@@ -220,6 +220,16 @@ impl Proposer {
         }
     }
 
+    /// Counts the pending messages in the backlogs of a consumer. They were proposed before its configuration applied.
+    pub(super) fn count_in_backlogs(&self, ctx: &mut Context<'_>, id: u64) {
+        if ctx.state.consumers.get(id).is_some_and(Consumer::limits_backlogs) {
+            let (consumers, mut ctx) = ctx.consumers();
+            for message in self.pending.iter_messages() {
+                consumers.proposed(&mut ctx, message.sequence, &message.subject);
+            }
+        }
+    }
+
     /// Proposes a message under the next sequence, and returns that. `message` has the subject to store.
     #[inline]
     pub(super) fn propose_message(

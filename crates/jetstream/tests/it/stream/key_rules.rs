@@ -150,6 +150,32 @@ fn a_full_backlog_refuses_only_its_key_and_counts_uncommitted_publishes() {
 }
 
 #[test]
+fn a_new_backlog_counts_the_publishes_in_flight_once() {
+    for before in [
+        json!({}),
+        json!({"key_rules": "b backlog=9"}),
+        json!({"key_rules": "> backlog=9"}),
+        json!({"key_rules": "> backlog=9", "fairness_key": "subject"}),
+    ] {
+        let mut queue = Tenants::new(before.clone(), &[("a", 1)]);
+        let update = queue.update(json!({"key_rules": "> backlog=4", "fairness_key": "tokens:2"}));
+        queue.bench.holding = true;
+        queue.bench.request(update);
+        queue.bench.settle();
+        let entries = queue.bench.held.len();
+        queue.publish("a", 2);
+        let in_flight = queue.bench.held.split_off(entries);
+        queue.bench.commit();
+        queue.bench.held.extend(in_flight);
+        queue.bench.settle();
+        queue.publish("a", 3);
+        queue.bench.holding = false;
+        queue.bench.settle();
+        assert_eq!(queue.bench.stream.state().messages, 4, "{before}");
+    }
+}
+
+#[test]
 fn an_atomic_batch_fits_into_the_backlog_or_is_refused_whole() {
     let mut queue = with_rules("> backlog=3", &[("a", 1)]);
     for (id, tenants, stored) in [("1", ["a", "a", "a"], 1), ("2", ["a", "b", "a"], 4)] {

@@ -74,18 +74,18 @@ impl Tenants {
 
     /// Changes these settings of the consumer.
     pub(crate) fn configure(&mut self, settings: Value) -> Result<(), ApiError> {
+        let update = self.update(settings);
+        self.request(update).map(drop)
+    }
+
+    /// The request that adds these settings to the consumer's configuration.
+    pub(crate) fn update(&mut self, settings: Value) -> Request {
         self.config
             .as_object_mut()
             .unwrap()
             .extend(serde_json::from_value::<serde_json::Map<_, _>>(settings).unwrap());
         let config = serde_json::from_value(self.config.clone()).unwrap();
-        self.request(Request::CreateConsumer {
-            config,
-            action: ConsumerAction::default(),
-            pedantic: false,
-            if_new: None,
-        })
-        .map(drop)
+        Request::CreateConsumer { config, action: ConsumerAction::default(), pedantic: false, if_new: None }
     }
 
     /// Publishes within the current turn.

@@ -68,13 +68,14 @@ impl Scheduler {
         })
     }
 
-    /// Counts a proposed message until the consumer has read it.
+    /// Counts a proposed message until the consumer has read it, unless it counts already.
     pub(crate) fn expect(&mut self, sequence: u64, subject: &[u8]) {
+        let Err(at) = self.arrivals.messages.binary_search_by_key(&sequence, |(own, _)| *own) else { return };
         let Some(name) = self.backlog(subject).and_then(|_| self.name_of(subject)) else { return };
         let key = Key::of_name(&name);
         self.shares.open(key, || name.into());
         self.shares.change(key, |share| share.arriving += 1);
-        self.arrivals.messages.push_back((sequence, key));
+        self.arrivals.messages.insert(at, (sequence, key));
     }
 
     /// The consumer has parked or passed the messages up to this one. With `is_all`, it knows the key of every stored job.
