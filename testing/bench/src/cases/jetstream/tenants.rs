@@ -3,6 +3,7 @@
 //! Each job has a subject of its own. A server without key rules has no figures.
 
 use std::ops::Range;
+use std::sync::OnceLock;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -174,16 +175,17 @@ impl Rig<'_> {
         let servers = self.cluster.servers.iter().cycle().take(WORKERS as usize);
         let sessions =
             servers.map(|own| Session::connect(own.target().address)).collect::<Result<Vec<_>>>()?;
-        let start = Instant::now() + warm_up;
-        let (end, mut attempts) = (start + duration, Vec::new());
+        let (began, mut attempts) = (&OnceLock::new(), Vec::new());
         thread::scope(|scope| -> Result<()> {
-            for worker in Vec::from_iter(sessions.into_iter().map(|own| scope.spawn(move || work(own, end))))
-            {
+            let spawn = |session| scope.spawn(move || work(session, began, warm_up + duration));
+            for worker in Vec::from_iter(sessions.into_iter().map(spawn)) {
                 attempts.extend(worker.join().ok().context("a worker thread panicked")??);
             }
             Ok(())
         })?;
 
+        let start = *began.get().context("no key with a weight has got a worker")? + warm_up;
+        let end = start + duration;
         let times_of = |key| attempts.iter().filter(move |(own, _)| own == key).map(|(_, time)| time);
         let overlap =
             |time: &Range<Instant>| time.end.min(end).saturating_duration_since(time.start.max(start));
@@ -191,7 +193,7 @@ impl Rig<'_> {
             (times_of(key).map(overlap).sum::<Duration>().as_secs_f64(), f64::from(weight))
         });
         let (time, weights) = used.iter().fold((0.0, 0.0), |sum, own| (sum.0 + own.0, sum.1 + own.1));
-        ensure!(time > 0.0, "no key with a weight has got a worker");
+        ensure!(time > 0.0, "no key with a weight has had a worker after the warm-up");
         let shares = error_percent(used.into_iter().map(|(own, weight)| (own / time, weight / weights)));
         let rates = error_percent(RATED.into_iter().map(|(key, rate)| {
             let started = times_of(key).filter(|time| (start..end).contains(&time.start)).count();
@@ -207,10 +209,11 @@ fn job_request(action: &str) -> String {
     format!("$JS.API.CONSUMER.JOBS.{action}.{STREAM}.{CONSUMER}")
 }
 
-/// Runs one job at a time until `end`.
-fn work(mut session: Session, end: Instant) -> Result<Vec<Attempt>> {
+/// Runs one job at a time, for `length` from `began`. The first job of a key with a weight sets that, because slow servers
+/// can keep all workers busy with the higher priority for a while.
+fn work(mut session: Session, began: &OnceLock<Instant>, length: Duration) -> Result<Vec<Attempt>> {
     let (mut attempts, mut sending) = (Vec::new(), Vec::new());
-    while Instant::now() < end {
+    while began.get().is_none_or(|began| began.elapsed() < length) {
         sending.extend(pull_request(&session, STORE_PATIENCE));
         session.send(&std::mem::take(&mut sending))?;
         let mut key = String::new();
@@ -219,7 +222,10 @@ fn work(mut session: Session, end: Instant) -> Result<Vec<Attempt>> {
             acknowledge(&mut sending, &frame)
         })?;
         let started = Instant::now();
-        thread::sleep(WEIGHTED.iter().find(|own| own.0 == key).map_or(Duration::ZERO, |own| own.2));
+        if let Some(&(_, _, time)) = WEIGHTED.iter().find(|own| own.0 == key) {
+            began.get_or_init(|| started);
+            thread::sleep(time);
+        }
         attempts.push((key, started..Instant::now()));
     }
     session.send(&sending)?;
