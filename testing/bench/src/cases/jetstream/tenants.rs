@@ -209,8 +209,8 @@ fn job_request(action: &str) -> String {
     format!("$JS.API.CONSUMER.JOBS.{action}.{STREAM}.{CONSUMER}")
 }
 
-/// Runs one job at a time, for `length` from `began`. The first job of a key with a weight sets that, because slow servers
-/// can keep all workers busy with the higher priority for a while.
+/// Runs one job at a time until `length` after `began`, the start of the first weighted job. On slow servers, the rated
+/// keys can occupy all workers before that.
 fn work(mut session: Session, began: &OnceLock<Instant>, length: Duration) -> Result<Vec<Attempt>> {
     let (mut attempts, mut sending) = (Vec::new(), Vec::new());
     while began.get().is_none_or(|began| began.elapsed() < length) {
