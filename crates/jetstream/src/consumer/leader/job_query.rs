@@ -152,7 +152,8 @@ impl Leader {
             }
         };
         let last = ctx.store.state().last_sequence;
-        let page = Page { end_seq: query.end_seq.map_or(last, |end| end.min(last)), ..Page::default() };
+        let end_seq = query.end_seq.map_or(last, |end| end.min(last));
+        let page = Page { end_seq, complete: true, ..Page::default() };
         // A consumer does not learn of the messages that its filter leaves out.
         self.working.is_ready |= request.needs_keys();
         let patience = ctx.now().saturating_add(READ_WAIT);
@@ -165,13 +166,12 @@ impl Leader {
         ctx: &mut Context<'_>,
         own: &mut JobQuery,
     ) -> Poll<Result<(), ApiError>> {
-        if own.steps == 0 {
-            let has_keys = self.working.scheduler().is_some_and(|keys| keys.unread == Unread::Nothing);
-            own.page.complete =
-                !own.request.needs_keys() || has_keys && self.cursor.searched() >= own.page.end_seq;
-            if !own.page.complete && self.working.is_ready && ctx.now() < own.patience {
+        // An update of the consumer can discard the keys between any two turns.
+        if own.request.needs_keys() && !self.has_keys_up_to(own.page.end_seq) {
+            if self.working.is_ready && ctx.now() < own.patience {
                 return Poll::Pending;
             }
+            own.page.complete = false;
         }
         self.working.advance(ctx.now());
         loop {
@@ -210,6 +210,13 @@ impl Leader {
             (query.seq.is_some() || query.subject.is_some()) && jobs.is_empty() && *cancelled == 0;
         // A job that the leader has yet to read can be looked up, but not cancelled.
         Poll::Ready(if is_missing && (*complete || !own.is_cancel()) { Err(own.not_found()) } else { Ok(()) })
+    }
+
+    /// Whether the scheduler has the fairness key of each job up to this sequence.
+    fn has_keys_up_to(&self, last: u64) -> bool {
+        self.working.definition().settings.is_fair()
+            && self.working.scheduler().is_some_and(|keys| keys.unread == Unread::Nothing)
+            && self.cursor.searched() >= last
     }
 
     /// Examines one key or job, and moves the position. After an error it can be repeated.

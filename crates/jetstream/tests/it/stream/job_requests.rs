@@ -265,6 +265,31 @@ fn an_answer_says_when_the_leader_lacks_keys() {
 }
 
 #[test]
+fn a_page_is_complete_only_if_an_update_during_it_hides_no_job() {
+    const JOBS: usize = 9_000;
+    for (settings, is_complete) in [
+        (json!({"fairness_key": ""}), false),
+        (json!({"fairness_key": "", "ordering_key": "tokens:2"}), false),
+        // The leader reads the keys again, and the request waits for that.
+        (json!({"ordering_key": "tokens:3"}), true),
+        (json!({"key_rules": "a weight=2"}), true),
+    ] {
+        let mut queue = Tenants::new(json!({}), &[("a", JOBS)]);
+        let cancel = Tenants::job_request(Action::Cancel, Some("a"), &json!({"end_seq": JOBS})).unwrap();
+        let update = queue.update(settings.clone());
+        queue.bench.request(cancel);
+        queue.bench.request(update);
+        let page = queue.bench.settle().into_iter().find_map(|effect| match effect {
+            Effect::Reply(_, Ok(Response::Jobs(page))) => Some(page),
+            _ => None,
+        });
+        let (page, left) = (page.unwrap(), queue.bench.stream.state().messages);
+        assert!(page.cancelled > 0 && page.cancelled + left == JOBS as u64, "{settings}: {page:?}");
+        assert_eq!((page.complete, left == 0), (is_complete, is_complete), "{settings}: {page:?}");
+    }
+}
+
+#[test]
 fn a_bad_request_is_refused_with_its_remedy() {
     let mut queue = Tenants::new(json!({}), &[("a", 1)]);
     for (action, key, body, text) in [
