@@ -117,7 +117,7 @@ impl Process {
         let endpoint = &world.endpoints[self.host.server];
         let jobs = endpoint.events.iter().filter(|(_, event)| matches!(event, Event::Job(..)));
         let threads = self.threads.iter().map(|thread| thread.busy_until);
-        let disk = world.hardware[self.host.server].synced_at(endpoint.wal.busy_until);
+        let disk = world.hardware[self.host.server].synced_at(endpoint.wal.occupied_until());
         jobs.map(|((time, _), _)| *time).chain(threads).fold(disk, u64::max)
     }
 

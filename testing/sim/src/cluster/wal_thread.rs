@@ -20,6 +20,11 @@ impl WalThread {
         self.queue.is_empty() && self.busy_until <= time
     }
 
+    /// When it has all batches, and has ended the commit that it has begun. A background job queues one at its own time.
+    pub(super) fn occupied_until(&self) -> u64 {
+        self.queue.iter().map(|(queued, _)| *queued).fold(self.busy_until, u64::max)
+    }
+
     /// When the next commit begins.
     pub(super) fn begins_at(&self) -> u64 {
         self.queue.first().map_or(NEVER, |(queued, _)| self.wakes_at.max(self.busy_until).max(*queued))
