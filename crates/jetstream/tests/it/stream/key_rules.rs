@@ -6,6 +6,7 @@ use api::jetstream::health::Kind;
 use api::jetstream::job_requests::{Action, Hold};
 use bytes::Bytes;
 use jetstream::ClusterVersion;
+use jetstream::stream::Input;
 use serde_json::json;
 
 use crate::stream::harness::block;
@@ -196,6 +197,15 @@ fn an_atomic_batch_fits_into_the_backlog_or_is_refused_whole() {
 fn a_publish_waits_until_a_new_leader_has_counted_the_backlog() {
     let mut queue = with_rules("a backlog=3", &[("b", 30_000), ("a", 2)]);
     queue.bench.restart();
+    assert_eq!(queue.publish("a", 3), 1);
+}
+
+#[test]
+fn a_leader_that_was_paused_before_it_could_read_the_keys_keeps_the_backlog() {
+    let mut queue = with_rules("a backlog=3", &[("a", 2)]);
+    queue.bench.restart();
+    queue.bench.world.now += 2 * SECOND;
+    queue.bench.stream.step(&mut queue.bench.world, &mut queue.bench.effects, Input::Timeout);
     assert_eq!(queue.publish("a", 3), 1);
 }
 

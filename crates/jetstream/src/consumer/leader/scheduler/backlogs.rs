@@ -9,8 +9,10 @@ use store::Timestamp;
 use super::Scheduler;
 use crate::consumer::state::key::Key;
 
-/// How long publishes wait for a new scheduler to read the keys. Afterwards, the jobs that it has not read do not count.
-const COUNT_WAIT: Duration = Duration::from_secs(1);
+/// Publishes wait this many ticks for a new scheduler to read the keys. Afterwards, the jobs that it has not read do not count.
+const COUNT_TICKS: u8 = 10;
+/// A pause of the process or a step of the clock leaves no time to read, and costs only one tick.
+const TICK: Duration = Duration::from_millis(100);
 
 /// The unfinished jobs of a key that has a limit.
 #[derive(Debug)]
@@ -28,20 +30,25 @@ pub(crate) struct Backlog<'a> {
 #[derive(Debug)]
 pub(super) struct Arrivals {
     messages: VecDeque<(u64, Key)>,
-    counts_until: Option<Timestamp>,
+    /// `None` once publishes no longer wait.
+    next_tick: Option<Timestamp>,
+    ticks_left: u8,
 }
 
 impl Arrivals {
     pub(super) fn new(now: Timestamp) -> Self {
-        Self { messages: VecDeque::new(), counts_until: Some(now.saturating_add(COUNT_WAIT)) }
+        Self { messages: VecDeque::new(), next_tick: Some(now.saturating_add(TICK)), ticks_left: COUNT_TICKS }
     }
 
     pub(super) fn advance(&mut self, now: Timestamp) {
-        self.counts_until.take_if(|until| *until <= now);
+        if self.next_tick.is_some_and(|tick| tick <= now) {
+            self.ticks_left -= 1;
+            self.next_tick = (self.ticks_left > 0).then(|| now.saturating_add(TICK));
+        }
     }
 
-    pub(super) fn counts_until(&self) -> Option<Timestamp> {
-        self.counts_until
+    pub(super) fn next_tick(&self) -> Option<Timestamp> {
+        self.next_tick
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -64,7 +71,7 @@ impl Scheduler {
             key: name,
             jobs: share.map_or(0, |share| share.len()),
             rule: &rule.text,
-            is_counting: self.arrivals.counts_until.is_some(),
+            is_counting: self.arrivals.next_tick.is_some(),
         })
     }
 
@@ -80,13 +87,13 @@ impl Scheduler {
 
     /// The consumer has parked or passed the messages up to this one. With `is_all`, it knows the key of every stored job.
     pub(crate) fn note_read(&mut self, last: u64, is_all: bool) {
-        let Arrivals { messages, counts_until } = &mut self.arrivals;
+        let Arrivals { messages, next_tick, .. } = &mut self.arrivals;
         while let Some((_, key)) = messages.pop_front_if(|(sequence, _)| *sequence <= last) {
             self.shares.change(key, |share| share.arriving -= 1);
         }
         if messages.capacity() > 4 * messages.len().max(16) {
             messages.shrink_to(2 * messages.len());
         }
-        counts_until.take_if(|_| is_all);
+        next_tick.take_if(|_| is_all);
     }
 }

@@ -115,7 +115,7 @@ impl Scheduler {
 
     /// When [`Self::advance`] is due.
     pub(super) fn first_timeout(&self) -> Option<Timestamp> {
-        let counting = self.arrivals.counts_until().filter(|_| self.limits_backlogs());
+        let counting = self.arrivals.next_tick().filter(|_| self.limits_backlogs());
         self.shares.first_timer().into_iter().chain(counting).min()
     }
 
