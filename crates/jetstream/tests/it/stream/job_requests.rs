@@ -6,6 +6,7 @@ use jetstream::Request;
 use jetstream::effect::Effect;
 use jetstream::request::Response;
 use serde_json::{Value, json};
+use store::stream::Meter;
 
 use crate::stream::harness::START;
 use crate::stream::retention::put;
@@ -266,26 +267,28 @@ fn an_answer_says_when_the_leader_lacks_keys() {
 
 #[test]
 fn a_page_is_complete_only_if_an_update_during_it_hides_no_job() {
-    const JOBS: usize = 9_000;
+    const JOBS: usize = 500;
     for (settings, is_complete) in [
         (json!({"fairness_key": ""}), false),
-        (json!({"fairness_key": "", "ordering_key": "tokens:2"}), false),
+        (json!({"fairness_key": "", "max_ack_pending_per_subject": 2}), false),
         // The leader reads the keys again, and the request waits for that.
-        (json!({"ordering_key": "tokens:3"}), true),
+        (json!({"max_ack_pending_per_subject": 2}), true),
         (json!({"key_rules": "a weight=2"}), true),
     ] {
         let mut queue = Tenants::new(json!({}), &[("a", JOBS)]);
-        let cancel = Tenants::job_request(Action::Cancel, Some("a"), &json!({"end_seq": JOBS})).unwrap();
         let update = queue.update(settings.clone());
-        queue.bench.request(cancel);
-        queue.bench.request(update);
-        let page = queue.bench.settle().into_iter().find_map(|effect| match effect {
+        let bench = &mut queue.bench;
+        bench.world.limits.server.turn_work = 100 * Meter::ITEM;
+        bench.request(Tenants::job_request(Action::List, Some("a"), &json!({"limit": 1000})).unwrap());
+        bench.stream.poll(&mut bench.world, &mut bench.effects, true);
+        bench.request(update);
+        let page = bench.settle().into_iter().find_map(|effect| match effect {
             Effect::Reply(_, Ok(Response::Jobs(page))) => Some(page),
             _ => None,
         });
-        let (page, left) = (page.unwrap(), queue.bench.stream.state().messages);
-        assert!(page.cancelled > 0 && page.cancelled + left == JOBS as u64, "{settings}: {page:?}");
-        assert_eq!((page.complete, left == 0), (is_complete, is_complete), "{settings}: {page:?}");
+        let Page { jobs, complete, .. } = *page.unwrap();
+        assert!(!jobs.is_empty(), "{settings}");
+        assert_eq!((complete, jobs.len() == JOBS), (is_complete, is_complete), "{settings}");
     }
 }
 

@@ -1,7 +1,7 @@
 //! A work queue with the jobs `s.<tenant>.<id>` and the fair consumer `c`, as its clients use it.
 
 use api::ApiError;
-use api::jetstream::consumer::ConsumerAction;
+use api::jetstream::consumer::{ConsumerAction, ConsumerConfig};
 use api::jetstream::health::ConsumerHealth;
 use api::jetstream::job_requests::{Action, Page, Query};
 use bytes::Bytes;
@@ -78,13 +78,15 @@ impl Tenants {
         self.request(update).map(drop)
     }
 
-    /// The request that adds these settings to the consumer's configuration.
+    /// The request that adds these settings to the consumer's configuration. An empty option is removed.
     pub(crate) fn update(&mut self, settings: Value) -> Request {
+        let present = serde_json::from_value(self.config.clone()).unwrap();
         self.config
             .as_object_mut()
             .unwrap()
             .extend(serde_json::from_value::<serde_json::Map<_, _>>(settings).unwrap());
-        let config = serde_json::from_value(self.config.clone()).unwrap();
+        let config: ConsumerConfig = serde_json::from_value(self.config.clone()).unwrap();
+        let config = Box::new(config.removing_omitted(&present));
         Request::CreateConsumer { config, action: ConsumerAction::default(), pedantic: false, if_new: None }
     }
 
