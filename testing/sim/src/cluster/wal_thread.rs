@@ -20,7 +20,8 @@ impl WalThread {
         self.queue.is_empty() && self.busy_until <= time
     }
 
-    /// When it has all batches, and has ended the commit that it has begun. A background job queues one at its own time.
+    /// When the running commit has ended and the last queued batch has arrived. A background job's clock runs ahead, so its
+    /// batch can arrive in the future.
     pub(super) fn occupied_until(&self) -> u64 {
         self.queue.iter().map(|(queued, _)| *queued).fold(self.busy_until, u64::max)
     }

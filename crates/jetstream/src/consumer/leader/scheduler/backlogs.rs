@@ -11,7 +11,7 @@ use crate::consumer::state::key::Key;
 
 /// Publishes wait this many ticks for a new scheduler to read the keys. Afterwards, the jobs that it has not read do not count.
 const COUNT_TICKS: u8 = 10;
-/// A pause of the process or a step of the clock leaves no time to read, and costs only one tick.
+/// The wait is counted in ticks so that a process pause or a clock step uses up one tick, not the whole wait.
 const TICK: Duration = Duration::from_millis(100);
 
 /// The unfinished jobs of a key that has a limit.
