@@ -105,6 +105,13 @@ pub(crate) fn content(message: &Message) -> Value {
     }
 }
 
+/// What a command has printed, without its columns of times and the progress that a slow command reports.
+pub(crate) fn comparable_lines(output: &str) -> Vec<String> {
+    let is_compared = |column: &&str| column.parse::<jiff::Timestamp>().is_err();
+    let lines = output.lines().filter(|line| !line.contains(" done, at sequence "));
+    lines.map(|line| Vec::from_iter(line.split("  ").filter(is_compared)).join("  ")).collect()
+}
+
 /// The path of the first value that differs, and the two values.
 pub(crate) fn difference(tested: &Value, expected: &Value) -> Option<(String, String)> {
     let below = |name: &str, tested, expected| {
@@ -135,5 +142,12 @@ mod tests {
         normalise(&mut other, &[]);
         assert_eq!(difference(&one, &other), Some(("/list/*".into(), "null, expected 2".into())));
         assert_eq!(difference(&one, &json!({"list": [1]})), None);
+    }
+
+    #[test]
+    fn printed_lines_lose_only_times_and_progress() {
+        let output =
+            "1  2027-01-09T23:45:21.9008Z  A/e  a.x  terminated\n9 done, at sequence 9\n  2      A/e";
+        assert_eq!(comparable_lines(output), ["1  A/e  a.x  terminated", "  2      A/e"]);
     }
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use testkit::jetstream::headers;
 
 use crate::command;
-use crate::document::count;
+use crate::document::{comparable_lines, count};
 use crate::session::Session;
 use crate::step::{Action, CONSUMERS, Step};
 
@@ -208,9 +208,7 @@ impl Request<'_> {
         let mut arguments = vec!["dead-letters", &step.target, &stream, "--server", &session.url];
         arguments.extend(flags.iter().map(String::as_str));
         let (succeeded, output) = command::run(&session.program, &arguments).await?;
-        // A slow command also reports its progress.
-        let lines = Vec::from_iter(output.lines().filter(|line| !line.contains(" done, at sequence ")));
-        Ok(json!({"succeeded": succeeded, "output": lines}))
+        Ok(json!({"succeeded": succeeded, "output": comparable_lines(&output)}))
     }
 }
 
