@@ -148,9 +148,9 @@ async fn cancel(requests: &mut Requests<'_>, options: &Options) -> Result<(), St
             found - cancelled
         ));
     }
-    result.map_err(
-        |error| if cancelled > 0 { format!("{error}. The command is safe to repeat.") } else { error },
-    )
+    result.map_err(|error| {
+        if cancelled > 0 { format!("{error}. Repeat the command to cancel the rest.") } else { error }
+    })
 }
 
 async fn cancel_pages(

@@ -262,4 +262,5 @@ errors! {
     20013 429 KEY_BACKLOG_FULL "backlog limit reached: {err}"
     20014 400 JOB_REQUEST_INVALID "job request {err}"
     20015 404 JOB_NOT_FOUND "job not found: {err}"
+    20016 409 FAIRNESS_KEY_CHANGED "consumer fairness key changed {err}"
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use api::ApiError;
 use api::duration::Nanos;
 use api::error::jetstream::ErrorCode;
-use api::jetstream::consumer::AckPolicy;
+use api::jetstream::consumer::{AckPolicy, OrderingKey};
 use api::jetstream::job_requests::{Action, Job, PAGE_DEFAULT, Page, State as Shown, decode_key, encode_key};
 use bytes::Bytes;
 use store::Timestamp;
@@ -38,6 +38,8 @@ const READ_WAIT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct JobQuery {
     request: JobRequest,
+    /// The consumer's fairness key when the request arrived, which gives the names of keys their meaning.
+    fairness: Option<Box<OrderingKey>>,
     position: Position,
     reader: Reader,
     /// When it stops waiting for the keys.
@@ -154,10 +156,11 @@ impl Leader {
         let last = ctx.store.state().last_sequence;
         let end_seq = query.end_seq.map_or(last, |end| end.min(last));
         let page = Page { end_seq, complete: true, ..Page::default() };
+        let (fairness, reader) = (settings.fairness.clone(), Reader::default());
         // A consumer does not learn of the messages that its filter leaves out.
         self.working.is_ready |= request.needs_keys();
         let patience = ctx.now().saturating_add(READ_WAIT);
-        Ok(JobQuery { request, position, reader: Reader::default(), patience, steps: 0, text_bytes: 0, page })
+        Ok(JobQuery { request, fairness, position, reader, patience, steps: 0, text_bytes: 0, page })
     }
 
     /// Continues until the page is done, the meter is spent, or a read has to wait.
@@ -166,7 +169,13 @@ impl Leader {
         ctx: &mut Context<'_>,
         own: &mut JobQuery,
     ) -> Poll<Result<(), ApiError>> {
-        // An update of the consumer can discard the keys between any two turns.
+        // Between any two turns, an update of the consumer can change the keys, or make the leader read them again.
+        if own.request.needs_keys() && own.fairness != self.working.definition().settings.fairness {
+            return Poll::Ready(Err(ErrorCode::FAIRNESS_KEY_CHANGED.because(format_args!(
+                "during the request, which has cancelled {} jobs; check which jobs each key has now",
+                own.page.cancelled
+            ))));
+        }
         if own.request.needs_keys() && !self.has_keys_up_to(own.page.end_seq) {
             if self.working.is_ready && ctx.now() < own.patience {
                 return Poll::Pending;
@@ -214,8 +223,7 @@ impl Leader {
 
     /// Whether the scheduler has the fairness key of each job up to this sequence.
     fn has_keys_up_to(&self, last: u64) -> bool {
-        self.working.definition().settings.is_fair()
-            && self.working.scheduler().is_some_and(|keys| keys.unread == Unread::Nothing)
+        self.working.scheduler().is_some_and(|keys| keys.unread == Unread::Nothing)
             && self.cursor.searched() >= last
     }
 

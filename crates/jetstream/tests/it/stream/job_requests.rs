@@ -1,5 +1,6 @@
 //! The requests that list keys and jobs, look up a job, and cancel jobs.
 
+use api::ApiError;
 use api::jetstream::job_requests::{Action, Hold, Job, Page, State};
 use bytes::Bytes;
 use jetstream::Request;
@@ -265,30 +266,54 @@ fn an_answer_says_when_the_leader_lacks_keys() {
     assert!(queue.ask(Action::List, None, &json!({})).complete);
 }
 
+/// The answer to a request for the 500 jobs of a key, during which the consumer is updated. Also the jobs that are left.
+fn ask_during_update(action: Action, body: &Value, settings: &Value) -> (Result<Page, ApiError>, u64) {
+    let mut queue = Tenants::new(json!({}), &[("a", 500)]);
+    let update = queue.update(settings.clone());
+    let bench = &mut queue.bench;
+    bench.world.limits.server.turn_work = 100 * Meter::ITEM;
+    bench.request(Tenants::job_request(action, Some("a"), body).unwrap());
+    bench.stream.poll(&mut bench.world, &mut bench.effects, true);
+    bench.request(update);
+    let answer = bench.settle().into_iter().find_map(|effect| match effect {
+        Effect::Reply(_, Ok(Response::Jobs(page))) => Some(Ok(*page)),
+        Effect::Reply(_, Err(error)) => Some(Err(error)),
+        _ => None,
+    });
+    (answer.unwrap(), bench.stream.state().messages)
+}
+
 #[test]
-fn a_page_is_complete_only_if_an_update_during_it_hides_no_job() {
-    const JOBS: usize = 500;
-    for (settings, is_complete) in [
-        (json!({"fairness_key": ""}), false),
-        (json!({"fairness_key": "", "max_ack_pending_per_subject": 2}), false),
-        // The leader reads the keys again, and the request waits for that.
-        (json!({"max_ack_pending_per_subject": 2}), true),
-        (json!({"key_rules": "a weight=2"}), true),
+fn a_request_fails_if_the_fairness_key_changes_during_it() {
+    for settings in [
+        json!({"fairness_key": ""}),
+        json!({"fairness_key": "", "max_ack_pending_per_subject": 2}),
+        json!({"fairness_key": "tokens:3"}),
+        json!({"fairness_key": "subject"}),
     ] {
-        let mut queue = Tenants::new(json!({}), &[("a", JOBS)]);
-        let update = queue.update(settings.clone());
-        let bench = &mut queue.bench;
-        bench.world.limits.server.turn_work = 100 * Meter::ITEM;
-        bench.request(Tenants::job_request(Action::List, Some("a"), &json!({"limit": 1000})).unwrap());
-        bench.stream.poll(&mut bench.world, &mut bench.effects, true);
-        bench.request(update);
-        let page = bench.settle().into_iter().find_map(|effect| match effect {
-            Effect::Reply(_, Ok(Response::Jobs(page))) => Some(page),
-            _ => None,
-        });
-        let Page { jobs, complete, .. } = *page.unwrap();
-        assert!(!jobs.is_empty(), "{settings}");
-        assert_eq!((complete, jobs.len() == JOBS), (is_complete, is_complete), "{settings}");
+        for (action, body) in
+            [(Action::List, json!({"limit": 1000})), (Action::Cancel, json!({"end_seq": 500}))]
+        {
+            let (answer, left) = ask_during_update(action, &body, &settings);
+            let error = answer.map(|page| (page.complete, page.jobs.len())).unwrap_err();
+            let text = format!("which has cancelled {} jobs", 500 - left);
+            assert!(error.err_code == 20_016 && error.description.contains(&text), "{settings}: {error:?}");
+        }
+    }
+}
+
+#[test]
+fn a_request_outlasts_an_update_that_keeps_the_fairness_key() {
+    // After the first of these, the leader reads the keys again, and the request waits for that.
+    for settings in [
+        json!({"max_ack_pending_per_subject": 2}),
+        json!({"key_rules": "a weight=2"}),
+        json!({"filter_subject": "s.a.*"}),
+    ] {
+        let page = ask_during_update(Action::List, &json!({"limit": 1000}), &settings).0.unwrap();
+        assert_eq!((page.complete, page.jobs.len()), (true, 500), "{settings}");
+        let (page, left) = ask_during_update(Action::Cancel, &json!({"end_seq": 500}), &settings);
+        assert_eq!(page.map(|page| (page.complete, page.cancelled, left)), Ok((true, 500, 0)), "{settings}");
     }
 }
 
