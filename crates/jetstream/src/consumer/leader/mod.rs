@@ -48,7 +48,7 @@ use self::health::Statistics;
 use self::journal::{Journal, holds_deliveries};
 use self::pace::Pace;
 use self::receivers::Receivers;
-use self::scheduler::Backlog;
+use self::scheduler::{Backlog, Scheduler};
 use self::wire::{CONSUMER_DELETED, LEADERSHIP_CHANGE};
 use self::workers::Workers;
 use self::working::WorkingCopy;
@@ -161,6 +161,12 @@ impl Leader {
         let settings = &self.working.definition().settings;
         settings.filter.matches(subject)
             && settings.fairness.as_ref().is_some_and(|form| *name_of(form, subject) == *key)
+    }
+
+    /// Returns true once after it has begun to count its keys' backlogs, which then lack the proposed messages.
+    #[inline]
+    pub(crate) fn asks_for_proposed(&mut self) -> bool {
+        self.working.scheduler_mut().is_some_and(Scheduler::asks_for_proposed)
     }
 
     /// Counts a proposed message in the backlog of its key, if there is memory for that.

@@ -81,6 +81,7 @@ impl Leader {
 
     /// Continues the work that waited for pending commands.
     pub(crate) fn entry_applied(&mut self, ctx: &mut Context<'_>, gets: &mut PendingGets) {
+        self.proposer.count_in_backlogs(ctx);
         self.scheduler.retry_blocked();
         // The rest of the waiting input continues after the entry that this fills.
         while !ctx.env.effects.is_entry_full() && self.retry_waiting(ctx, gets) {}
@@ -115,10 +116,7 @@ impl Leader {
         match outcome {
             Outcome::Expired => self.expirer.command_applied(),
             Outcome::Purged { .. } => skip_purged(ctx, &std::mem::take(&mut self.purged)),
-            Outcome::ConsumerConfigured { id } => {
-                self.watchers.consumer_configured(ctx, id);
-                self.proposer.count_in_backlogs(ctx, id);
-            }
+            Outcome::ConsumerConfigured { id } => self.watchers.consumer_configured(ctx, id),
             Outcome::Imported => self.proposer.reload_last_id(&ctx.state),
             Outcome::Updated => {
                 self.must_align_consumers = true;

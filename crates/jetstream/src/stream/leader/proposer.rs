@@ -220,9 +220,10 @@ impl Proposer {
         }
     }
 
-    /// Counts the pending messages in the backlogs of a consumer. They were proposed before its configuration applied.
-    pub(super) fn count_in_backlogs(&self, ctx: &mut Context<'_>, id: u64) {
-        if ctx.state.consumers.get(id).is_some_and(Consumer::limits_backlogs) {
+    /// Counts the pending messages in the backlogs whose count has begun after they were proposed.
+    #[inline]
+    pub(super) fn count_in_backlogs(&self, ctx: &mut Context<'_>) {
+        if ctx.consumers().0.ask_for_proposed() {
             let (consumers, mut ctx) = ctx.consumers();
             for message in self.pending.iter_messages() {
                 consumers.proposed(&mut ctx, message.sequence, &message.subject);

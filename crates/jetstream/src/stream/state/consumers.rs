@@ -55,6 +55,8 @@ pub(crate) struct Consumers {
     internal: usize,
     /// The number of consumers whose key rules limit backlogs.
     limiting: usize,
+    /// A consumer has begun to count its keys' backlogs, and has yet to learn of the proposed messages.
+    lacks_proposed: bool,
     next_id: u64,
     /// The consumers serve clients. It affects advisories and deliveries, never committed state.
     is_leading: bool,
@@ -265,6 +267,7 @@ impl Consumers {
         work::count(Work::Entry);
         let consumer = &mut self.slots.get_mut(&id)?.consumer;
         let (result, is_ready) = (f(consumer, ctx), consumer.leader().is_some_and(Leader::is_ready));
+        self.lacks_proposed |= consumer.on_leader(Leader::asks_for_proposed);
         self.touched.insert(id);
         if is_ready {
             self.ready.insert(id);
@@ -465,6 +468,12 @@ impl Consumers {
     pub(crate) fn limiting(&self, subject: &[u8]) -> impl Iterator<Item = (u64, &Consumer)> {
         let wanting = self.wanting(subject).into_iter().filter_map(|id| Some((id, self.get(id)?)));
         wanting.filter(|(_, consumer)| consumer.limits_backlogs())
+    }
+
+    /// Returns true once after a consumer has begun a count. It then needs all [proposed](Self::proposed) messages.
+    #[inline]
+    pub(crate) fn ask_for_proposed(&mut self) -> bool {
+        std::mem::take(&mut self.lacks_proposed) && self.limits_backlogs()
     }
 
     /// Counts a proposed message in the backlogs of its keys.

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::jetstream::health::Kind;
 use api::jetstream::job_requests::{Action, Hold};
 use bytes::Bytes;
-use jetstream::ClusterVersion;
+use jetstream::effect::Effect;
 use jetstream::stream::Input;
+use jetstream::{ClusterVersion, Request};
 use serde_json::json;
 
 use crate::stream::harness::block;
@@ -150,6 +151,23 @@ fn a_full_backlog_refuses_only_its_key_and_counts_uncommitted_publishes() {
     assert_eq!(queue.acks()[1]["duplicate"], true);
 }
 
+/// Applies what `change` proposes while two later publishes of a tenant are in flight. Then `more` of its publishes follow.
+fn publish_around(queue: &mut Tenants, tenant: &str, more: usize, change: impl FnOnce(&mut Tenants)) {
+    queue.bench.holding = true;
+    change(queue);
+    queue.bench.settle();
+    let entries = queue.bench.held.len();
+    assert!(entries > 0);
+    queue.publish(tenant, 2);
+    let in_flight = queue.bench.held.split_off(entries);
+    queue.bench.commit();
+    queue.bench.held.extend(in_flight);
+    queue.bench.settle();
+    queue.publish(tenant, more);
+    queue.bench.holding = false;
+    queue.bench.settle();
+}
+
 #[test]
 fn a_new_backlog_counts_the_publishes_in_flight_once() {
     for before in [
@@ -160,19 +178,67 @@ fn a_new_backlog_counts_the_publishes_in_flight_once() {
     ] {
         let mut queue = Tenants::new(before.clone(), &[("a", 1)]);
         let update = queue.update(json!({"key_rules": "> backlog=4", "fairness_key": "tokens:2"}));
-        queue.bench.holding = true;
-        queue.bench.request(update);
-        queue.bench.settle();
-        let entries = queue.bench.held.len();
-        queue.publish("a", 2);
-        let in_flight = queue.bench.held.split_off(entries);
-        queue.bench.commit();
-        queue.bench.held.extend(in_flight);
-        queue.bench.settle();
-        queue.publish("a", 3);
-        queue.bench.holding = false;
-        queue.bench.settle();
+        publish_around(&mut queue, "a", 3, |queue| queue.bench.request(update));
         assert_eq!(queue.bench.stream.state().messages, 4, "{before}");
+    }
+}
+
+#[test]
+fn a_reset_keeps_the_publishes_in_flight_in_the_backlog() {
+    let mut queue = with_rules("> backlog=4", &[("a", 1)]);
+    let reset = Request::ResetConsumer { consumer: "c".into(), sequence: 0 };
+    publish_around(&mut queue, "a", 3, |queue| queue.bench.request(reset));
+    assert_eq!(queue.bench.stream.state().messages, 4);
+}
+
+#[test]
+fn a_job_from_another_consumer_keeps_the_publishes_in_flight_in_the_backlog() {
+    for is_deleted in [true, false] {
+        let mut queue = Tenants::new(json!({"filter_subject": "s.b.*", "max_deliver": 1}), &[("b", 1)]);
+        let jobs = queue.fetch(1);
+        queue.configure(json!({"filter_subject": "s.z.*"})).unwrap();
+        let heir =
+            json!({"durable_name": "heir", "filter_subject": "", "filter_subjects": ["s.a.*", "s.b.*"]});
+        let heir = [heir, json!({"key_rules": "a backlog=4"})].map(|settings| queue.update(settings));
+        heir.into_iter().for_each(|update| _ = queue.request(update).unwrap());
+        assert_eq!(queue.publish("a", 1), 1);
+        publish_around(&mut queue, "a", 3, |queue| {
+            if is_deleted {
+                return queue.bench.request(Request::DeleteConsumer { consumer: "c".into() });
+            }
+            queue.bench.ack(&jobs[0].reply, Some(&"answer".into()), b"-NAK");
+        });
+        assert_eq!(queue.bench.stream.state().messages, 5, "deleted: {is_deleted}");
+    }
+}
+
+#[test]
+fn a_narrower_filter_takes_the_publishes_in_flight_out_of_the_backlog() {
+    let mut queue = with_rules("> backlog=2", &[]);
+    let update = queue.update(json!({"filter_subjects": ["s.a.3", "s.a.4", "s.a.5"]}));
+    publish_around(&mut queue, "a", 0, |queue| queue.bench.request(update));
+    assert_eq!(queue.bench.stream.state().messages, 2);
+    assert_eq!(queue.publish("a", 3), 2);
+}
+
+#[test]
+fn a_publish_waits_until_the_jobs_that_an_update_adds_to_a_backlog_are_counted() {
+    for before in [json!({"key_rules": "a backlog=3", "filter_subject": "s.z.*"}), json!({})] {
+        let mut queue = Tenants::new(before.clone(), &[]);
+        let update = queue.update(json!({"key_rules": "a backlog=3", "filter_subject": ""}));
+        (0..2).for_each(|_| queue.send("a", Bytes::new()));
+        let bench = &mut queue.bench;
+        bench.request(update);
+        // Without a poll, the consumer cannot read the jobs before the next publishes.
+        while !bench.effects.proposal.is_empty() || bench.stream.is_applying() {
+            let entry = bench.effects.proposal.split().freeze();
+            bench.held.extend((!entry.is_empty()).then_some(entry));
+            bench.commit();
+            bench.stream.continue_apply(&mut bench.world, &mut bench.effects);
+        }
+        assert!(bench.effects.queue.iter().any(|effect| matches!(effect, Effect::ConsumerAdded(..))));
+        queue.publish("a", 3);
+        assert_eq!(queue.bench.stream.state().messages, 3, "{before}");
     }
 }
 

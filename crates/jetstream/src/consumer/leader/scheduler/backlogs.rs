@@ -9,7 +9,7 @@ use store::Timestamp;
 use super::Scheduler;
 use crate::consumer::state::key::Key;
 
-/// Publishes wait this many ticks for a new scheduler to read the keys. Afterwards, the jobs that it has not read do not count.
+/// Publishes wait this many ticks for the scheduler to read the keys. Afterwards, the jobs that it has not read do not count.
 const COUNT_TICKS: u8 = 10;
 /// The wait is counted in ticks so that a process pause or a clock step uses up one tick, not the whole wait.
 const TICK: Duration = Duration::from_millis(100);
@@ -33,11 +33,14 @@ pub(super) struct Arrivals {
     /// `None` once publishes no longer wait.
     next_tick: Option<Timestamp>,
     ticks_left: u8,
+    /// The stream has yet to name the messages that it proposed before this count began.
+    lacks_proposed: bool,
 }
 
 impl Arrivals {
     pub(super) fn new(now: Timestamp) -> Self {
-        Self { messages: VecDeque::new(), next_tick: Some(now.saturating_add(TICK)), ticks_left: COUNT_TICKS }
+        let next_tick = Some(now.saturating_add(TICK));
+        Self { messages: VecDeque::new(), next_tick, ticks_left: COUNT_TICKS, lacks_proposed: true }
     }
 
     pub(super) fn advance(&mut self, now: Timestamp) {
@@ -73,6 +76,18 @@ impl Scheduler {
             rule: &rule.text,
             is_counting: self.arrivals.next_tick.is_some(),
         })
+    }
+
+    /// Begins the count again, because other messages count from now on.
+    pub(crate) fn count_again(&mut self) {
+        self.note_read(u64::MAX, false);
+        self.arrivals = Arrivals::new(self.now());
+    }
+
+    /// Returns true once for each count. It then has to [expect](Self::expect) all proposed messages.
+    #[inline]
+    pub(crate) fn asks_for_proposed(&mut self) -> bool {
+        std::mem::take(&mut self.arrivals.lacks_proposed)
     }
 
     /// Counts a proposed message until the consumer has read it, unless it counts already.

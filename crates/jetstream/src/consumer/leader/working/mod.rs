@@ -375,14 +375,18 @@ impl WorkingCopy {
         }
         self.deadlines.rebuild(&self.state, &definition.settings);
         let (old, new) = (&self.definition.settings, &definition.settings);
+        let has_other_rules = self.definition.config.key_rules != definition.config.key_rules;
         if has_other_jobs
             || (old.pending_per_key_max, &old.fairness) != (new.pending_per_key_max, &new.fairness)
         {
             self.scheduler = Scheduler::new(new, &self.displaced, now, self.drained_at());
-        } else if (old.pending_max, &self.definition.config.key_rules)
-            != (new.pending_max, &definition.config.key_rules)
-        {
-            self.scheduler.iter_mut().for_each(|own| own.set_limits(new));
+        } else if let Some(scheduler) = &mut self.scheduler {
+            if has_other_rules || old.pending_max != new.pending_max {
+                scheduler.set_limits(new);
+            }
+            if has_other_rules || old.filter != new.filter {
+                scheduler.count_again();
+            }
         }
         self.is_ready = true;
         std::mem::replace(&mut self.definition, Arc::clone(definition))
