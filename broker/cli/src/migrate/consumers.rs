@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::error::jetstream::ErrorCode;
 use api::jetstream::staging::{Import, ImportedConsumer};
+use api::jetstream::stream::Retention;
 
 use super::connection::Connection;
 use super::copy::Pair;
@@ -12,25 +13,44 @@ use super::inference::Inference;
 use super::snapshot::Snapshot;
 use super::{plan, reader, states, verify};
 
-/// The source's consumers by name, and warnings about the state that their copies will lack.
-pub(super) async fn read(
-    connection: &Connection,
-    stream: &Snapshot,
-) -> Result<(BTreeMap<String, ImportedConsumer>, Vec<String>), Error> {
-    let (mut consumers, mut warnings) = (plan::positions(stream), Vec::new());
-    if stream.consumers.values().all(|info| plan::is_settled(info, &stream.info)) {
-        return Ok((consumers, warnings));
+/// What a copy takes over of the source's consumers.
+pub(super) struct Wanted {
+    pub(super) consumers: BTreeMap<String, ImportedConsumer>,
+    /// The filters that the consumers of a work queue have had. It keeps their jobs, also once they are copied.
+    pub(super) former_filters: Vec<String>,
+}
+
+impl Wanted {
+    /// The consumers with only their positions.
+    pub(super) fn positions(stream: &Snapshot) -> Self {
+        Self { consumers: plan::positions(stream), former_filters: Vec::new() }
+    }
+}
+
+/// The source's consumers, and warnings about the state that their copies will lack.
+pub(super) async fn read(connection: &Connection, stream: &Snapshot) -> Result<(Wanted, Vec<String>), Error> {
+    let (mut wanted, mut warnings) = (Wanted::positions(stream), Vec::new());
+    let remembers_filters = connection.is_myelin() && stream.info.config.retention == Retention::WorkQueue;
+    if !remembers_filters && stream.consumers.values().all(|info| plan::is_settled(info, &stream.info)) {
+        return Ok((wanted, warnings));
     }
     let exact = match connection.reveals_consumers(&stream.info) {
         true => connection.consumer_states(&stream.info.config.name).await?,
         false => Err("the source reports only a summary".to_owned()),
     };
-    for (name, consumer) in &mut consumers {
+    match &exact {
+        Ok(exact) => wanted.former_filters.clone_from(&exact.former_filters),
+        Err(reason) if remembers_filters => warnings.push(format!(
+            "jobs that no consumer matches will leave once a mirror or source has copied them, because {reason}"
+        )),
+        Err(_) => {}
+    }
+    for (name, consumer) in &mut wanted.consumers {
         let (info, what, summary) = (&stream.consumers[name], format!("consumer {name:?}"), consumer.clone());
         if plan::is_settled(info, &stream.info) {
             continue;
         }
-        let state = exact.as_ref().ok().and_then(|all| all.get(name));
+        let state = exact.as_ref().ok().and_then(|all| all.consumers.get(name));
         state.into_iter().for_each(|state| states::apply(consumer, info, state, &stream.info));
         if state.is_none() || consumer.listed().count() > ImportedConsumer::LISTED_MAX {
             consumer.clone_from(&summary);
@@ -50,7 +70,7 @@ pub(super) async fn read(
             ));
         }
     }
-    Ok((consumers, warnings))
+    Ok((wanted, warnings))
 }
 
 /// Fails if the target cannot import these consumers. It asks with a nameless consumer, which no server creates.
@@ -95,7 +115,7 @@ pub(super) async fn compare(
                     |reason| Error::Permanent(format!("target: cannot verify {what}, because {reason}"));
                 exact = Some(pair.target.consumer_states(pair.name).await?.map_err(failed)?);
             }
-            if let Some(state) = exact.as_ref().and_then(|all| all.get(&name)) {
+            if let Some(state) = exact.as_ref().and_then(|all| all.consumers.get(&name)) {
                 states::apply(&mut copied, info, state, &copy.info);
             }
         }

@@ -181,21 +181,18 @@ impl Migration<'_> {
     }
 
     /// Unless `is_exact`, the consumers have only their positions.
-    async fn wanted_consumers(
-        &self,
-        source: &Snapshot,
-        is_exact: bool,
-    ) -> Result<BTreeMap<String, staging::ImportedConsumer>, Error> {
+    async fn wanted_consumers(&self, source: &Snapshot, is_exact: bool) -> Result<consumers::Wanted, Error> {
         let name = &source.info.config.name;
-        let (originals, warnings) = match is_exact {
+        let (mut wanted, warnings) = match is_exact {
             true => consumers::read(&self.source, source).await?,
-            false => (plan::positions(source), Vec::new()),
+            false => (consumers::Wanted::positions(source), Vec::new()),
         };
         if self.warned.lock().insert(name.clone(), warnings.clone()).as_ref() != Some(&warnings) {
             named(name, &warnings).for_each(|line| print(&format!("warning: {line}")));
         }
         let renames = Renames { readers: &self.readers.lock(), domain: &self.domain };
-        Ok(plan::consumers(name, originals, &self.options.selection, &renames))
+        wanted.consumers = plan::consumers(name, wanted.consumers, &self.options.selection, &renames);
+        Ok(wanted)
     }
 
     /// Prints the plan, and fails if anything prevents it.
@@ -230,7 +227,7 @@ impl Migration<'_> {
         let read = async |name: &str| {
             plan::check_cutover(&seen.done[name].0).map_err(Error::Permanent)?;
             let wanted = self.wanted_consumers(&seen.done[name].0, true).await?;
-            consumers::check_target(&self.pair(name), &wanted).await.map(Some)
+            consumers::check_target(&self.pair(name), &wanted.consumers).await.map(Some)
         };
         self.retry("cannot migrate", async || for_each(open.clone(), &read).await).await.map(drop)
     }
@@ -353,8 +350,12 @@ impl Migration<'_> {
             reconfigure(&self.source, name, fence::fenced).await?;
         }
         copy.info.state = pair.copy_messages(&mut source.info, copy.info.state, is_exact).await?;
-        let consumers = self.wanted_consumers(&source, is_exact).await?;
+        let consumers::Wanted { consumers, former_filters } =
+            self.wanted_consumers(&source, is_exact).await?;
         pair.copy_consumers(&consumers, &copy, is_exact).await?;
+        if !former_filters.is_empty() {
+            self.target.import(name, &staging::Import::FormerFilters(former_filters)).await?;
+        }
         let mut differences = if depth == Depth::Follow { Vec::new() } else { self.compare(&source).await? };
         if is_exact {
             differences.extend(plan::check_cutover(&source).err());
@@ -530,7 +531,7 @@ impl Migration<'_> {
                 return Ok(Some(vec!["the stream is missing on the target".to_owned()]));
             };
             let wanted = if copy.is_staged() { plan::staged_config } else { plan::active_config };
-            let consumers = self.wanted_consumers(source, true).await?;
+            let consumers = self.wanted_consumers(source, true).await?.consumers;
             let mut lines = verify::stream(source, &wanted(source, selection), &consumers, copy);
             lines.extend(consumers::compare(&self.pair(name), &consumers, copy).await?);
             lines.extend(self.compare(source).await?);

@@ -1,21 +1,30 @@
-//! The exact states of consumers. Servers reveal them only at the start of a stream's backup.
+//! The exact states of consumers, and the former filters of a work queue. Servers reveal them only at the start of a stream's backup.
 
 use std::collections::BTreeMap;
 
 use api::jetstream::consumer::{AckPolicy, ConsumerInfo};
 use api::jetstream::staging::ImportedConsumer;
 use api::jetstream::stream::{Retention, StreamInfo};
-use jetstream::snapshot::archive::CONSUMER;
+use jetstream::snapshot::archive::{CONSUMER, STATE};
 use jetstream::snapshot::document::{ConsumerDocument, ConsumerState};
 use jetstream::snapshot::{Reader, Unpacker};
+use jetstream::stream::backup;
 
 use super::plan;
 
 /// The most uncompressed bytes that are read of one backup.
 const CONTENT_BYTES_MAX: usize = 256 << 20;
 
-/// The states by consumer name, or why they cannot be read.
-pub(super) type States = Result<BTreeMap<String, ConsumerState>, String>;
+/// What a backup has before its first message.
+#[derive(Default)]
+pub(super) struct Exact {
+    pub(super) consumers: BTreeMap<String, ConsumerState>,
+    /// Only Myelin has them.
+    pub(super) former_filters: Vec<String>,
+}
+
+/// The error says why they cannot be read.
+pub(super) type States = Result<Exact, String>;
 
 /// Reads a backup up to its first message.
 #[derive(Default)]
@@ -23,7 +32,7 @@ pub(super) struct Parser {
     unpacker: Unpacker,
     reader: Reader,
     bytes: usize,
-    states: BTreeMap<String, ConsumerState>,
+    states: Exact,
 }
 
 impl Parser {
@@ -46,9 +55,12 @@ impl Parser {
                     return Ok(true);
                 }
                 let Some(entry) = self.reader.take()? else { break };
-                if let Some(name) = entry.name.strip_prefix(CONSUMER) {
+                if entry.name == STATE {
+                    self.states.former_filters =
+                        backup::former_filters(&entry.payload).ok_or("malformed state")?;
+                } else if let Some(name) = entry.name.strip_prefix(CONSUMER) {
                     let document: ConsumerDocument = serde_json::from_slice(&entry.payload)?;
-                    self.states.extend(
+                    self.states.consumers.extend(
                         document.state.map(|state| (String::from_utf8_lossy(name).into_owned(), state)),
                     );
                 }

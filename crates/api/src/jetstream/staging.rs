@@ -44,6 +44,8 @@ pub enum Import {
     Consumer(Box<ImportedConsumer>),
     /// Deletes the consumer of this name, if it exists.
     RemoveConsumer(String),
+    /// Adds to the filters that the consumers of a work queue have had. It keeps their jobs for the next consumer.
+    FormerFilters(Vec<String>),
     /// A piece of the JSON text of an import that exceeds `max_payload`.
     Part {
         /// The same for all pieces.

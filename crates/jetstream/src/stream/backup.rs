@@ -13,6 +13,7 @@ use crate::snapshot::document::SourcePosition;
 use crate::snapshot::extras::{Extras, SCHEDULES_MAX};
 use crate::source::index_name;
 use crate::stream::Stream;
+use crate::stream::state::JobRecord;
 use crate::stream::transfer::{self, ExportError};
 
 /// A point-in-time view of a stream, which yields the entries of its backup.
@@ -57,6 +58,15 @@ pub fn extras(stream: &Stream) -> Extras {
         schedules: is_listed.then(|| listed.collect()),
         jobs: stream.state.job_record.as_ref().map(|record| record.encode()).unwrap_or_default(),
     }
+}
+
+/// The filters that the consumers of a work queue have had, by the state entry of its backup. `None` if that is malformed.
+pub fn former_filters(entry: &[u8]) -> Option<Vec<String>> {
+    let jobs = Extras::decode(entry).ok()?.jobs;
+    if jobs.is_empty() {
+        return Some(Vec::new());
+    }
+    Some(JobRecord::decode(&jobs, 0)?.filters().map(str::to_owned).collect())
 }
 
 /// Messages that the stream had at the last call and has removed since, in no order. That leaves out lost messages, and

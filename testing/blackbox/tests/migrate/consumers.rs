@@ -5,7 +5,7 @@ use testkit::jetstream::{CONFIG, JetStream, ack_subject, delivery};
 use testkit::jetstream_cluster::JetStreamCluster;
 use testkit::{Client, Server};
 
-use super::{Run, assert_has, durable, fetched, fill, myelin, old_target, sequences, url};
+use super::{Run, assert_has, await_messages, durable, fetched, fill, myelin, old_target, sequences, url};
 
 /// Without backups, a server shows as little as a cluster of nats-server.
 const NO_BACKUPS: &str = "no_auth_user: u
@@ -15,7 +15,7 @@ const NO_BACKUPS: &str = "no_auth_user: u
 enum Source {
     Standalone(&'static str),
     Cluster,
-    Myelin,
+    Myelin(&'static str),
 }
 
 /// A source with the stream `A`, and a standalone target.
@@ -40,7 +40,9 @@ async fn start(source: Source, retention: &str) -> Sides {
             servers.push(Server::start(&old_target(), &format!("{CONFIG}\n{config}")).await)
         }
         Source::Cluster => cluster = Some(JetStreamCluster::start(&old_target(), 3).await),
-        Source::Myelin => servers.push(Server::start(&myelin(), CONFIG).await),
+        Source::Myelin(config) => {
+            servers.push(Server::start(&myelin(), &format!("{CONFIG}\n{config}")).await)
+        }
     }
     let (from, to) = (cluster.as_ref().map_or_else(|| &servers[1], |cluster| &cluster[0]), &servers[0]);
     let (mut old, new) = (JetStream::connect(from).await, JetStream::connect(to).await);
@@ -82,7 +84,7 @@ async fn put(js: &mut JetStream, name: &str, fields: Value) {
 
 #[tokio::test]
 async fn messages_before_a_consumers_start_are_not_replayed() {
-    for source in [Source::Standalone(""), Source::Cluster, Source::Myelin] {
+    for source in [Source::Standalone(""), Source::Cluster, Source::Myelin("")] {
         let mut sides = start(source, "limits").await;
         let old = &mut sides.old;
         fill(old, "a.x", 3).await;
@@ -123,7 +125,7 @@ async fn messages_before_a_consumers_start_are_not_replayed() {
 #[tokio::test]
 async fn a_fair_consumer_keeps_its_waiting_jobs_even_if_the_key_is_removed() {
     for key in ["subject", ""] {
-        let mut sides = start(Source::Myelin, "interest").await;
+        let mut sides = start(Source::Myelin(""), "interest").await;
         put(&mut sides.old, "c", json!({"fairness_key": "subject"})).await;
         fill(&mut sides.old, "a.x", 3).await;
         let first = sides.old.fetch_wait("A", "c", 1).await;
@@ -136,7 +138,7 @@ async fn a_fair_consumer_keeps_its_waiting_jobs_even_if_the_key_is_removed() {
 
 #[tokio::test]
 async fn a_message_that_reached_max_deliver_stays_in_an_interest_stream() {
-    for source in [Source::Standalone(""), Source::Standalone(NO_BACKUPS), Source::Myelin] {
+    for source in [Source::Standalone(""), Source::Standalone(NO_BACKUPS), Source::Myelin("")] {
         let mut sides = start(source, "interest").await;
         put(&mut sides.old, "c", json!({"max_deliver": 1})).await;
         fill(&mut sides.old, "a.x", 2).await;
@@ -149,6 +151,37 @@ async fn a_message_that_reached_max_deliver_stays_in_an_interest_stream() {
         assert!(fetched(&mut sides.new, "A", "c").await.is_empty());
         assert_eq!(sequences(&mut sides.new, "A").await, [1]);
     }
+}
+
+#[tokio::test]
+async fn a_work_queue_keeps_the_copied_jobs_of_a_former_filter() {
+    let mut sides = start(Source::Myelin(""), "workqueue").await;
+    put(&mut sides.old, "gone", json!({"filter_subject": "a.job"})).await;
+    sides.old.ok("CONSUMER.DELETE.A.gone", Value::Null).await;
+    sides.old.stream(json!({"name": "COPY", "sources": [{"name": "A"}]})).await;
+    fill(&mut sides.old, "a.job", 1).await;
+    await_messages(&mut sides.old, "COPY", 1).await;
+    let output = sides.migrate("--cutover").expect(0).await;
+    assert!(!output.contains("no consumer matches"), "{output}");
+
+    // The subject that has never had a consumer is still drained.
+    let new = &mut sides.new;
+    for subject in ["a.job", "a.outbox"] {
+        fill(new, subject, 1).await;
+    }
+    await_messages(new, "COPY", 3).await;
+    new.until("STREAM.INFO.A", "the outbox is drained", |info| info["state"]["messages"] != 3).await;
+    assert_eq!(sequences(new, "A").await, [1, 2]);
+}
+
+#[tokio::test]
+async fn a_dry_run_warns_if_it_cannot_read_the_former_filters() {
+    let sides = start(Source::Myelin(NO_BACKUPS), "workqueue").await;
+    let output = sides.migrate("--dry-run").expect(0).await;
+    assert_has(
+        &output,
+        "warning: A: jobs that no consumer matches will leave once a mirror or source has copied",
+    );
 }
 
 #[tokio::test]

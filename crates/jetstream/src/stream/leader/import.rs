@@ -8,7 +8,7 @@ use api::error::jetstream::{ErrorCode, MAX_PAYLOAD};
 use api::jetstream::consumer::{AckPolicy, Admission, ConsumerAction};
 use api::jetstream::name;
 use api::jetstream::staging::{Adjust, Import, ImportedConsumer};
-use api::jetstream::stream::{SEQUENCE_MAX, StoredMessage};
+use api::jetstream::stream::{Retention, SEQUENCE_MAX, StoredMessage};
 use bytes::Bytes;
 use store::stream::Expiry;
 
@@ -17,6 +17,7 @@ use super::import_parts::ImportParts;
 use super::proposer::{Proposer, set_schedule_traits};
 use super::validate::{self, HEADER_BYTES_MAX, Timers, View};
 use super::watchers::check_listing;
+use crate::Feature;
 use crate::clock::timestamp;
 use crate::command::{Command, Store, Traits, is_storable_subject};
 use crate::headers::{Known, SCHEDULE_END};
@@ -64,6 +65,10 @@ pub(super) fn handle(
             return Err(ErrorCode::CONSUMER_DEAD_LETTER_SUBJECT_INVALID.because(problem));
         }
         Some(Import::Consumer(consumer)) => Import::Consumer(validate_consumer(ctx, consumer)?),
+        Some(Import::FormerFilters(filters)) => {
+            check_former_filters(ctx, &filters)?;
+            Import::FormerFilters(filters)
+        }
         Some(removal @ Import::RemoveConsumer(_)) => removal,
     };
     let Ok(change) = serde_json::to_vec(&change) else { unreachable!("plain data has a JSON form") };
@@ -134,6 +139,17 @@ fn check_message(message: &StoredMessage, previous: u64, payload_max: usize) -> 
         Err(format!("exceeds this server's {MAX_PAYLOAD}; raise it"))
     } else {
         Ok(())
+    }
+}
+
+fn check_former_filters(ctx: &Context<'_>, filters: &[String]) -> Result<(), ApiError> {
+    ctx.env.outside.cluster_version().require(Feature::JobRecords, "the import of former filters")?;
+    if ctx.state.config().retention != Retention::WorkQueue {
+        return Err(refused("only a work queue has former filters"));
+    }
+    match filters.iter().find(|filter| !subject::is_valid(filter.as_bytes())) {
+        Some(filter) => Err(refused(format_args!("the former filter {filter:?} is not a valid subject"))),
+        None => Ok(()),
     }
 }
 

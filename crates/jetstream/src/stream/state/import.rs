@@ -23,6 +23,7 @@ impl ReplicatedState {
                     self.delete_consumer(env, id, 0)?;
                 }
             }
+            Import::FormerFilters(filters) => self.import_filters(&filters),
             // The leader proposes these as other commands.
             Import::Append { .. } | Import::Part { .. } => {}
         }

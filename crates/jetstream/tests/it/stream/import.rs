@@ -1,10 +1,12 @@
-//! The parts of an unfinished import count against the limits, and do not stay.
+//! Imports into a staged stream: the parts of an unfinished one, and the former filters of a work queue.
 
 use api::jetstream::staging::Import;
-use api::jetstream::stream::Storage;
-use jetstream::Request;
+use api::jetstream::stream::{Storage, StreamConfig};
 use jetstream::effect::Effect;
 use jetstream::limits::{AccountLimits, TierLimits};
+use jetstream::stream::backup;
+use jetstream::{ClusterVersion, Request};
+use serde_json::{Value, json};
 
 use crate::stream::harness::Bench;
 
@@ -58,4 +60,61 @@ fn parts_of_all_streams_share_the_limits() {
         first.stream.follow(&mut first.world, &mut first.effects);
         assert_eq!((charged(&first), send_part(&mut second, 0)), ((0, 0), None));
     }
+}
+
+#[test]
+fn only_a_work_queue_of_the_current_version_imports_valid_former_filters() {
+    let (current, previous) = (ClusterVersion::LATEST, ClusterVersion::LATEST.minimum());
+    for (retention, version, filter, refusal) in [
+        ("workqueue", current, "s.*", None),
+        ("workqueue", current, "s..x", Some("the former filter \"s..x\" is not a valid subject")),
+        ("workqueue", previous, "s.*", Some("finalize the upgrade")),
+        ("limits", current, "s.*", Some("only a work queue")),
+    ] {
+        let mut bench =
+            Bench::with(&format!(r#""retention":"{retention}","metadata":{{"_myelin.staged":"1"}}"#));
+        bench.world.limits.cluster_version.set(version);
+        let import = Box::new(Import::FormerFilters(vec![filter.to_owned()]));
+        bench.request(Request::Import { import, payload_max: 1 << 20 });
+        match (&bench.settle()[..], refusal) {
+            ([.., Effect::Reply(_, Ok(_))], None) => {}
+            ([Effect::Reply(_, Err(error))], Some(text)) if error.description.contains(text) => {}
+            other => panic!("{retention}, {filter}: {other:?}"),
+        }
+    }
+}
+
+#[test]
+fn a_queue_with_former_filters_finds_its_finished_jobs_when_it_becomes_active() {
+    let mut bench = Bench::with(r#""retention":"workqueue","metadata":{"_myelin.staged":"1"}"#);
+    let import = |bench: &mut Bench, import: Value| {
+        bench.request(Request::Import {
+            import: serde_json::from_value(import).unwrap(),
+            payload_max: 1 << 20,
+        });
+        assert!(bench.settle().iter().any(|effect| matches!(effect, Effect::Reply(_, Ok(_)))));
+    };
+    let time = "2026-01-01T00:00:00Z";
+    let messages = [1, 2].map(|seq| json!({"subject": "s.x", "seq": seq, "time": time}));
+    import(&mut bench, json!({"append": {"after": 0, "messages": messages}}));
+    import(&mut bench, json!({"former_filters": ["s.former"]}));
+    bench.checkpoint();
+    bench.restart();
+    let entry = backup::extras(&bench.stream).encode_with(&Default::default()).unwrap();
+    assert_eq!(backup::former_filters(&entry).unwrap(), ["s.former"]);
+
+    let worker = json!({"durable_name": "c", "ack_policy": "explicit"});
+    let copier = json!({"name": "m", "direct": true, "sourcing": true, "deliver_subject": "i"});
+    for (config, done) in [(worker, 1), (copier, 0)] {
+        let consumer = json!({"config": config, "created": time, "stream_seq": done, "consumer_seq": done});
+        import(&mut bench, json!({"consumer": consumer}));
+    }
+    let config = Box::new(StreamConfig { metadata: Default::default(), ..bench.config.clone() });
+    bench.request(Request::UpdateStream { config, version: 0 });
+    bench.settle();
+    assert_eq!(bench.stream.state().messages, 2);
+    // The finished job was kept only for the copy.
+    bench.request(Request::DeleteConsumer { consumer: "m".into() });
+    bench.settle();
+    assert_eq!((bench.stream.state().messages, bench.stream.state().first_sequence), (1, 2));
 }
