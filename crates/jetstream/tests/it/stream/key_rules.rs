@@ -243,6 +243,16 @@ fn a_publish_waits_until_the_jobs_that_an_update_adds_to_a_backlog_are_counted()
 }
 
 #[test]
+fn with_too_many_keys_a_new_rule_keeps_the_counts_and_delays_no_publish() {
+    let mut queue = with_rules("a backlog=2", &[]);
+    (0..66_000).for_each(|key| queue.send(&key.to_string(), Bytes::new()));
+    assert_eq!(queue.acks().len(), 66_000);
+    assert_eq!(queue.publish("a", 3), 2);
+    queue.configure(json!({"key_rules": "a backlog=3"})).unwrap();
+    assert_eq!(queue.publish("a", 3), 1);
+}
+
+#[test]
 fn an_atomic_batch_fits_into_the_backlog_or_is_refused_whole() {
     let mut queue = with_rules("> backlog=3", &[("a", 1)]);
     for (id, tenants, stored) in [("1", ["a", "a", "a"], 1), ("2", ["a", "b", "a"], 4)] {

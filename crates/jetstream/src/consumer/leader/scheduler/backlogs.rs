@@ -74,14 +74,14 @@ impl Scheduler {
             key: name,
             jobs: share.map_or(0, |share| share.len()),
             rule: &rule.text,
-            is_counting: self.arrivals.next_tick.is_some(),
+            is_counting: self.arrivals.next_tick.is_some() && !self.is_full(),
         })
     }
 
-    /// Begins the count again, because other messages count from now on.
+    /// Begins the count again, because further messages count from now on.
     pub(crate) fn count_again(&mut self) {
-        self.note_read(u64::MAX, false);
-        self.arrivals = Arrivals::new(self.now());
+        let messages = std::mem::take(&mut self.arrivals.messages);
+        self.arrivals = Arrivals { messages, ..Arrivals::new(self.now()) };
     }
 
     /// Returns true once for each count. It then has to [expect](Self::expect) all proposed messages.

@@ -384,6 +384,10 @@ impl WorkingCopy {
             if has_other_rules || old.pending_max != new.pending_max {
                 scheduler.set_limits(new);
             }
+            if old.filter != new.filter {
+                // The messages that it expects may no longer match.
+                scheduler.note_read(u64::MAX, false);
+            }
             if has_other_rules || old.filter != new.filter {
                 scheduler.count_again();
             }
