@@ -16,22 +16,22 @@ use super::{plan, reader, states, verify};
 /// What a copy takes over of the source's consumers.
 pub(super) struct Wanted {
     pub(super) consumers: BTreeMap<String, ImportedConsumer>,
-    /// The filters that the consumers of a work queue have had. It keeps their jobs, also once they are copied.
-    pub(super) former_filters: Vec<String>,
+    /// The filters that a work queue's consumers have had, and the jobs that they have finished.
+    pub(super) job_record: Option<Vec<u8>>,
 }
 
 impl Wanted {
     /// The consumers with only their positions.
     pub(super) fn positions(stream: &Snapshot) -> Self {
-        Self { consumers: plan::positions(stream), former_filters: Vec::new() }
+        Self { consumers: plan::positions(stream), job_record: None }
     }
 }
 
 /// The source's consumers, and warnings about the state that their copies will lack.
 pub(super) async fn read(connection: &Connection, stream: &Snapshot) -> Result<(Wanted, Vec<String>), Error> {
     let (mut wanted, mut warnings) = (Wanted::positions(stream), Vec::new());
-    let remembers_filters = connection.is_myelin() && stream.info.config.retention == Retention::WorkQueue;
-    if !remembers_filters && stream.consumers.values().all(|info| plan::is_settled(info, &stream.info)) {
+    let records_jobs = connection.is_myelin() && stream.info.config.retention == Retention::WorkQueue;
+    if !records_jobs && stream.consumers.values().all(|info| plan::is_settled(info, &stream.info)) {
         return Ok((wanted, warnings));
     }
     let exact = match connection.reveals_consumers(&stream.info) {
@@ -39,8 +39,8 @@ pub(super) async fn read(connection: &Connection, stream: &Snapshot) -> Result<(
         false => Err("the source reports only a summary".to_owned()),
     };
     match &exact {
-        Ok(exact) => wanted.former_filters.clone_from(&exact.former_filters),
-        Err(reason) if remembers_filters => warnings.push(format!(
+        Ok(exact) => wanted.job_record.clone_from(&exact.job_record),
+        Err(reason) if records_jobs => warnings.push(format!(
             "jobs that no consumer matches will leave once a mirror or source has copied them, because {reason}"
         )),
         Err(_) => {}
@@ -73,20 +73,16 @@ pub(super) async fn read(connection: &Connection, stream: &Snapshot) -> Result<(
     Ok((wanted, warnings))
 }
 
-/// Fails if the target cannot import these consumers. It asks with a nameless consumer, which no server creates.
-pub(super) async fn check_target(
-    pair: &Pair<'_>,
-    wanted: &BTreeMap<String, ImportedConsumer>,
-) -> Result<(), Error> {
-    if wanted.values().all(|consumer| consumer.listed().next().is_none()) {
+/// Fails if the target cannot import a job record. It asks with a malformed one, which no server takes.
+pub(super) async fn check_target(pair: &Pair<'_>, wanted: &Wanted) -> Result<(), Error> {
+    if wanted.job_record.is_none() {
         return Ok(());
     }
-    let probe = ImportedConsumer { pending: [(1, 1)].into(), ..ImportedConsumer::default() };
     let refusals = [ErrorCode::FEATURE_NOT_SUPPORTED, ErrorCode::INVALID_JSON];
-    match pair.target.import(pair.name, &Import::Consumer(Box::new(probe))).await {
+    match pair.target.import(pair.name, &Import::JobRecord(Vec::new())).await {
         Err(Error::Api { error, .. }) if refusals.iter().any(|code| code.is(&error)) => {
             Err(Error::Permanent(
-                "the target cannot import unacknowledged messages yet; upgrade it, and finalize the upgrade"
+                "the target cannot import the former filters of a work queue yet; upgrade it, and finalize the upgrade"
                     .to_owned(),
             ))
         }

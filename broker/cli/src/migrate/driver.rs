@@ -227,7 +227,7 @@ impl Migration<'_> {
         let read = async |name: &str| {
             plan::check_cutover(&seen.done[name].0).map_err(Error::Permanent)?;
             let wanted = self.wanted_consumers(&seen.done[name].0, true).await?;
-            consumers::check_target(&self.pair(name), &wanted.consumers).await.map(Some)
+            consumers::check_target(&self.pair(name), &wanted).await.map(Some)
         };
         self.retry("cannot migrate", async || for_each(open.clone(), &read).await).await.map(drop)
     }
@@ -350,11 +350,10 @@ impl Migration<'_> {
             reconfigure(&self.source, name, fence::fenced).await?;
         }
         copy.info.state = pair.copy_messages(&mut source.info, copy.info.state, is_exact).await?;
-        let consumers::Wanted { consumers, former_filters } =
-            self.wanted_consumers(&source, is_exact).await?;
+        let consumers::Wanted { consumers, job_record } = self.wanted_consumers(&source, is_exact).await?;
         pair.copy_consumers(&consumers, &copy, is_exact).await?;
-        if !former_filters.is_empty() {
-            self.target.import(name, &staging::Import::FormerFilters(former_filters)).await?;
+        if let Some(record) = job_record {
+            self.target.import(name, &staging::Import::JobRecord(record)).await?;
         }
         let mut differences = if depth == Depth::Follow { Vec::new() } else { self.compare(&source).await? };
         if is_exact {

@@ -1,4 +1,4 @@
-//! The exact states of consumers, and the former filters of a work queue. Servers reveal them only at the start of a stream's backup.
+//! The exact states of consumers, and the job record of a work queue. Servers reveal them only at the start of a stream's backup.
 
 use std::collections::BTreeMap;
 
@@ -19,8 +19,8 @@ const CONTENT_BYTES_MAX: usize = 256 << 20;
 #[derive(Default)]
 pub(super) struct Exact {
     pub(super) consumers: BTreeMap<String, ConsumerState>,
-    /// Only Myelin has them.
-    pub(super) former_filters: Vec<String>,
+    /// Only Myelin has one.
+    pub(super) job_record: Option<Vec<u8>>,
 }
 
 /// The error says why they cannot be read.
@@ -56,8 +56,7 @@ impl Parser {
                 }
                 let Some(entry) = self.reader.take()? else { break };
                 if entry.name == STATE {
-                    self.states.former_filters =
-                        backup::former_filters(&entry.payload).ok_or("malformed state")?;
+                    self.states.job_record = backup::job_record(&entry.payload)?;
                 } else if let Some(name) = entry.name.strip_prefix(CONSUMER) {
                     let document: ConsumerDocument = serde_json::from_slice(&entry.payload)?;
                     self.states.consumers.extend(

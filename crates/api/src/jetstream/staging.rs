@@ -44,8 +44,8 @@ pub enum Import {
     Consumer(Box<ImportedConsumer>),
     /// Deletes the consumer of this name, if it exists.
     RemoveConsumer(String),
-    /// Adds to the filters that the consumers of a work queue have had. It keeps their jobs for the next consumer.
-    FormerFilters(Vec<String>),
+    /// Replaces the finished jobs and former filters of a work queue. They are encoded as in its backup.
+    JobRecord(#[serde(with = "crate::binary")] Vec<u8>),
     /// A piece of the JSON text of an import that exceeds `max_payload`.
     Part {
         /// The same for all pieces.

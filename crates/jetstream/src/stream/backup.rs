@@ -60,13 +60,10 @@ pub fn extras(stream: &Stream) -> Extras {
     }
 }
 
-/// The filters that the consumers of a work queue have had, by the state entry of its backup. `None` if that is malformed.
-pub fn former_filters(entry: &[u8]) -> Option<Vec<String>> {
-    let jobs = Extras::decode(entry).ok()?.jobs;
-    if jobs.is_empty() {
-        return Some(Vec::new());
-    }
-    Some(JobRecord::decode(&jobs, 0)?.filters().map(str::to_owned).collect())
+/// The job record in the state entry of a backup, if it has former filters. Otherwise the consumers imply it.
+pub fn job_record(entry: &[u8]) -> Result<Option<Vec<u8>>, serde_json::Error> {
+    let record = Extras::decode(entry)?.jobs;
+    Ok(JobRecord::decode(&record, 0).is_some_and(|own| own.has_filters()).then_some(record))
 }
 
 /// Messages that the stream had at the last call and has removed since, in no order. That leaves out lost messages, and

@@ -175,6 +175,40 @@ async fn a_work_queue_keeps_the_copied_jobs_of_a_former_filter() {
 }
 
 #[tokio::test]
+async fn a_finished_job_of_a_deleted_consumer_does_not_run_again_while_it_waits_for_its_copy() {
+    let mut sides = start(Source::Myelin(""), "workqueue").await;
+    let old = &mut sides.old;
+    put(old, "c", json!({})).await;
+    old.stream(json!({"name": "COPY", "sources": [{"name": "A"}], "max_msgs": 1, "discard": "new"})).await;
+    fill(old, "a.job", 3).await;
+    await_messages(old, "COPY", 1).await;
+    for job in old.fetch_wait("A", "c", 2).await {
+        old.ack(&job).await;
+    }
+    old.ok("CONSUMER.DELETE.A.c", Value::Null).await;
+    sides.migrate("--cutover").expect(0).await;
+    put(&mut sides.new, "c", json!({})).await;
+    assert!(sequences(&mut sides.new, "A").await.ends_with(&[2, 3]));
+    assert_eq!(fetched(&mut sides.new, "A", "c").await, [3]);
+}
+
+#[tokio::test]
+async fn a_dry_run_refuses_a_target_that_cannot_import_the_former_filters() {
+    let mut sides = start(Source::Myelin(""), "workqueue").await;
+    let store = crate::jetstream::old_stores::unpack("loss-version6.tar.gz");
+    let config = format!(
+        "server_name: js\njetstream {{ store_dir: {:?} }}\nserver_metadata {{ \"myelin.dev/finalize-upgrade-after\": never }}",
+        store.path()
+    );
+    let target = Server::start(&myelin(), &config).await;
+    sides.urls[1] = url(&target);
+    put(&mut sides.old, "c", json!({})).await;
+    sides.migrate("--dry-run").expect(0).await;
+    sides.old.ok("CONSUMER.DELETE.A.c", Value::Null).await;
+    assert_has(&sides.migrate("--dry-run").expect(1).await, "upgrade it, and finalize the upgrade");
+}
+
+#[tokio::test]
 async fn a_dry_run_warns_if_it_cannot_read_the_former_filters() {
     let sides = start(Source::Myelin(NO_BACKUPS), "workqueue").await;
     let output = sides.migrate("--dry-run").expect(0).await;

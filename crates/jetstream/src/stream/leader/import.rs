@@ -23,6 +23,7 @@ use crate::command::{Command, Store, Traits, is_storable_subject};
 use crate::headers::{Known, SCHEDULE_END};
 use crate::request::Token;
 use crate::stream::context::Context;
+use crate::stream::state::JobRecord;
 use crate::stream::ttl::Ttl;
 
 /// Proposes an import. Returns false if it is a part and more parts must follow.
@@ -65,9 +66,8 @@ pub(super) fn handle(
             return Err(ErrorCode::CONSUMER_DEAD_LETTER_SUBJECT_INVALID.because(problem));
         }
         Some(Import::Consumer(consumer)) => Import::Consumer(validate_consumer(ctx, consumer)?),
-        Some(Import::FormerFilters(filters)) => {
-            check_former_filters(ctx, &filters)?;
-            Import::FormerFilters(filters)
+        Some(Import::JobRecord(record)) => {
+            check_job_record(ctx, &record).map(|()| Import::JobRecord(record))?
         }
         Some(removal @ Import::RemoveConsumer(_)) => removal,
     };
@@ -142,15 +142,12 @@ fn check_message(message: &StoredMessage, previous: u64, payload_max: usize) -> 
     }
 }
 
-fn check_former_filters(ctx: &Context<'_>, filters: &[String]) -> Result<(), ApiError> {
-    ctx.env.outside.cluster_version().require(Feature::JobRecords, "the import of former filters")?;
+fn check_job_record(ctx: &Context<'_>, record: &[u8]) -> Result<(), ApiError> {
+    ctx.env.outside.cluster_version().require(Feature::JobRecords, "the import of a job record")?;
     if ctx.state.config().retention != Retention::WorkQueue {
-        return Err(refused("only a work queue has former filters"));
+        return Err(refused("only a work queue has a job record"));
     }
-    match filters.iter().find(|filter| !subject::is_valid(filter.as_bytes())) {
-        Some(filter) => Err(refused(format_args!("the former filter {filter:?} is not a valid subject"))),
-        None => Ok(()),
-    }
+    JobRecord::decode(record, 0).map(drop).ok_or_else(|| refused("the job record is malformed"))
 }
 
 fn check_adjust(adjust: &Adjust, last_sequence: u64) -> Result<(), ApiError> {

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use api::jetstream::staging::is_staged;
 use api::jetstream::stream::{Retention, StreamConfig};
 use codec::header;
 use store::stream::{Error as StoreError, Filter};
@@ -201,7 +200,6 @@ impl ReplicatedState {
         let before = self.config();
         let (retention_before, has_origins) =
             (before.retention, before.mirror.is_some() || !before.sources.is_empty());
-        let is_activated = is_staged(before) && !is_staged(&config);
         if has_origins && config.allow_msg_ttl && !before.allow_msg_ttl {
             self.unindexed_ttls = self.store.state().last_sequence;
         }
@@ -220,9 +218,6 @@ impl ReplicatedState {
             let (consumers, mut ctx) = self.consumers_mut(env);
             consumers.retention_changed(&mut ctx);
             self.remove_unneeded(env, Filter::All, 0, None)?;
-        }
-        if is_activated && self.job_record.is_some() {
-            self.find_finished(env)?;
         }
         if !self.rules.is_staged {
             self.enforce_all_limits(env)?;

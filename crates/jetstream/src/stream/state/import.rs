@@ -6,7 +6,7 @@ use api::jetstream::stream::SEQUENCE_MAX;
 use store::stream::{Error as StoreError, Filter};
 
 use super::steps::Progress;
-use super::{ApplyError, Env, Outcome, ReplicatedState, Unsaved};
+use super::{ApplyError, Env, JobRecord, Outcome, ReplicatedState, Unsaved};
 use crate::clock::timestamp;
 use crate::consumer::{Consumer, RemoveReason, Start};
 use crate::snapshot::document::{ConsumerState, Pair};
@@ -23,7 +23,10 @@ impl ReplicatedState {
                     self.delete_consumer(env, id, 0)?;
                 }
             }
-            Import::FormerFilters(filters) => self.import_filters(&filters),
+            Import::JobRecord(record) => {
+                self.job_record = JobRecord::decode(&record, self.store.state().last_sequence);
+                self.checkpoints.mark(Unsaved::Metadata);
+            }
             // The leader proposes these as other commands.
             Import::Append { .. } | Import::Part { .. } => {}
         }

@@ -14,7 +14,7 @@ use store::stream::Error as StoreError;
 use subject::Patterns;
 
 use super::steps::Progress;
-use super::{Env, Outcome, ReplicatedState, Unsaved};
+use super::{Env, Outcome, ReplicatedState};
 use crate::consumer::{Consumer, RemoveReason, Sequences};
 
 /// If the former filters need more memory, every subject counts as one of theirs.
@@ -25,7 +25,7 @@ const FILTER_BYTES: usize = 48;
 const INDEX_FACTOR: usize = 2;
 const ALL_SUBJECTS: &str = ">";
 
-/// It begins with [`Command::RecordJobs`](crate::command::Command::RecordJobs), or with a restore or an import.
+/// It begins with [`Command::RecordJobs`](crate::command::Command::RecordJobs), a restore or an import.
 #[derive(Debug, Default)]
 pub(crate) struct JobRecord {
     /// The finished jobs that are kept for a copier.
@@ -43,8 +43,8 @@ impl JobRecord {
         &self.finished
     }
 
-    pub(crate) fn filters(&self) -> impl Iterator<Item = &str> {
-        self.filters.iter().map(|filter| &**filter)
+    pub(crate) fn has_filters(&self) -> bool {
+        !self.filters.is_empty()
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -114,24 +114,12 @@ impl ReplicatedState {
         self.config().retention == Retention::WorkQueue && self.job_record.is_none() && !self.rules.is_staged
     }
 
-    /// Begins the record, unless there is one.
+    /// Begins the record with the jobs that a worker has passed and only a copier needs.
     pub(super) fn record_jobs(&mut self, env: &mut Env<'_>) -> Result<Outcome, StoreError> {
-        if self.job_record.is_none() {
-            self.job_record = Some(Box::default());
-            self.find_finished(env)?;
+        if self.job_record.is_some() {
+            return Ok(Outcome::Noted);
         }
-        Ok(Outcome::Noted)
-    }
-
-    /// Begins or extends the record of a staged queue. Its finished jobs are found when it becomes active.
-    pub(super) fn import_filters(&mut self, filters: &[String]) {
-        let record = self.job_record.get_or_insert_default();
-        filters.iter().for_each(|filter| record.remember(filter));
-        self.checkpoints.mark(Unsaved::Metadata);
-    }
-
-    /// Records the jobs that a worker has passed and only a copier needs.
-    pub(super) fn find_finished(&mut self, env: &mut Env<'_>) -> Result<(), StoreError> {
+        self.job_record = Some(Box::default());
         let (workers, copiers): (Vec<_>, Vec<_>) = self.consumers.iter().partition(|own| self.is_worker(own));
         let first = copiers.into_iter().map(Consumer::first_needed).min().unwrap_or(u64::MAX);
         let passed =
@@ -145,7 +133,7 @@ impl ReplicatedState {
                 false
             })?;
         }
-        Ok(())
+        Ok(Outcome::Noted)
     }
 
     /// Records a job that stays in the queue after a worker's ack.
@@ -173,7 +161,8 @@ impl ReplicatedState {
 
     /// Removes the finished jobs that were kept only for a copier that is deleted or has a narrower filter.
     pub(super) fn remove_copied(&mut self, env: &mut Env<'_>) -> Result<(), StoreError> {
-        if self.job_record.is_none() {
+        // A migration replaces the consumers of a staged queue.
+        if self.job_record.is_none() || self.rules.is_staged {
             return Ok(());
         }
         let mut from = 0;

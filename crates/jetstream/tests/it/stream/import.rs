@@ -1,4 +1,4 @@
-//! Imports into a staged stream: the parts of an unfinished one, and the former filters of a work queue.
+//! Imports into a staged stream: the parts of an unfinished one, and the job record of a work queue.
 
 use api::jetstream::staging::Import;
 use api::jetstream::stream::{Storage, StreamConfig};
@@ -9,6 +9,7 @@ use jetstream::{ClusterVersion, Request};
 use serde_json::{Value, json};
 
 use crate::stream::harness::Bench;
+use crate::stream::tenants::Tenants;
 
 const SECOND: i64 = 1_000_000_000;
 const PART: usize = 1000;
@@ -62,52 +63,61 @@ fn parts_of_all_streams_share_the_limits() {
     }
 }
 
+/// The job record of a queue whose worker has finished the job 1, and was deleted before that was copied.
+fn job_record() -> Vec<u8> {
+    let mut queue = Tenants::new(json!({}), &[]);
+    let config = serde_json::from_value(copier()).unwrap();
+    let action = Default::default();
+    queue.request(Request::CreateConsumer { config, action, pedantic: false, if_new: None }).unwrap();
+    queue.publish("a", 2);
+    let jobs = queue.fetch(1);
+    queue.answer(&jobs, "+ACK");
+    queue.request(Request::DeleteConsumer { consumer: "c".into() }).unwrap();
+    let entry = backup::extras(&queue.bench.stream).encode_with(&Default::default()).unwrap();
+    backup::job_record(&entry).unwrap().unwrap()
+}
+
+fn copier() -> Value {
+    json!({"name": "m", "direct": true, "sourcing": true, "deliver_subject": "i"})
+}
+
+fn import(bench: &mut Bench, import: Import) -> Result<(), String> {
+    bench.request(Request::Import { import: Box::new(import), payload_max: 1 << 20 });
+    let answer = |effect| if let Effect::Reply(_, answer) = effect { Some(answer) } else { None };
+    bench.settle().into_iter().find_map(answer).unwrap().map(drop).map_err(|error| error.description)
+}
+
 #[test]
-fn only_a_work_queue_of_the_current_version_imports_valid_former_filters() {
+fn only_a_work_queue_of_the_current_version_imports_a_valid_job_record() {
     let (current, previous) = (ClusterVersion::LATEST, ClusterVersion::LATEST.minimum());
-    for (retention, version, filter, refusal) in [
-        ("workqueue", current, "s.*", None),
-        ("workqueue", current, "s..x", Some("the former filter \"s..x\" is not a valid subject")),
-        ("workqueue", previous, "s.*", Some("finalize the upgrade")),
-        ("limits", current, "s.*", Some("only a work queue")),
+    for (retention, version, record, refusal) in [
+        ("workqueue", current, Vec::new(), "the job record is malformed"),
+        ("workqueue", previous, job_record(), "finalize the upgrade"),
+        ("limits", current, job_record(), "only a work queue"),
     ] {
         let mut bench =
             Bench::with(&format!(r#""retention":"{retention}","metadata":{{"_myelin.staged":"1"}}"#));
         bench.world.limits.cluster_version.set(version);
-        let import = Box::new(Import::FormerFilters(vec![filter.to_owned()]));
-        bench.request(Request::Import { import, payload_max: 1 << 20 });
-        match (&bench.settle()[..], refusal) {
-            ([.., Effect::Reply(_, Ok(_))], None) => {}
-            ([Effect::Reply(_, Err(error))], Some(text)) if error.description.contains(text) => {}
-            other => panic!("{retention}, {filter}: {other:?}"),
-        }
+        let error = import(&mut bench, Import::JobRecord(record)).unwrap_err();
+        assert!(error.contains(refusal), "{error}");
     }
 }
 
 #[test]
-fn a_queue_with_former_filters_finds_its_finished_jobs_when_it_becomes_active() {
+fn an_imported_job_record_outlasts_a_restart_and_removes_nothing_until_the_queue_is_active() {
     let mut bench = Bench::with(r#""retention":"workqueue","metadata":{"_myelin.staged":"1"}"#);
-    let import = |bench: &mut Bench, import: Value| {
-        bench.request(Request::Import {
-            import: serde_json::from_value(import).unwrap(),
-            payload_max: 1 << 20,
-        });
-        assert!(bench.settle().iter().any(|effect| matches!(effect, Effect::Reply(_, Ok(_)))));
-    };
-    let time = "2026-01-01T00:00:00Z";
-    let messages = [1, 2].map(|seq| json!({"subject": "s.x", "seq": seq, "time": time}));
-    import(&mut bench, json!({"append": {"after": 0, "messages": messages}}));
-    import(&mut bench, json!({"former_filters": ["s.former"]}));
+    let (time, parse) = ("2026-01-01T00:00:00Z", |import| serde_json::from_value(import).unwrap());
+    let messages = [1, 2].map(|seq| json!({"subject": "s.a.1", "seq": seq, "time": time}));
+    import(&mut bench, parse(json!({"append": {"after": 0, "messages": messages}}))).unwrap();
+    import(&mut bench, Import::JobRecord(job_record())).unwrap();
     bench.checkpoint();
     bench.restart();
-    let entry = backup::extras(&bench.stream).encode_with(&Default::default()).unwrap();
-    assert_eq!(backup::former_filters(&entry).unwrap(), ["s.former"]);
+    assert_eq!(backup::extras(&bench.stream).jobs, job_record());
 
-    let worker = json!({"durable_name": "c", "ack_policy": "explicit"});
-    let copier = json!({"name": "m", "direct": true, "sourcing": true, "deliver_subject": "i"});
-    for (config, done) in [(worker, 1), (copier, 0)] {
-        let consumer = json!({"config": config, "created": time, "stream_seq": done, "consumer_seq": done});
-        import(&mut bench, json!({"consumer": consumer}));
+    let copier =
+        json!({"consumer": {"config": copier(), "created": time, "stream_seq": 0, "consumer_seq": 0}});
+    for change in [copier.clone(), json!({"remove_consumer": "m"}), copier] {
+        import(&mut bench, parse(change)).unwrap();
     }
     let config = Box::new(StreamConfig { metadata: Default::default(), ..bench.config.clone() });
     bench.request(Request::UpdateStream { config, version: 0 });
