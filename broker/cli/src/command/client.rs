@@ -148,7 +148,8 @@ impl ApiClient {
 
     /// Sends a request, which must be safe to repeat.
     pub(crate) async fn request<T: DeserializeOwned>(&self, request: &Request<T>) -> Result<T, RequestError> {
-        self.request_with(&request.path, None, request.body.clone().into()).await
+        let header = request.headers.lines().find_map(|line| line.split_once(": "));
+        self.request_with(&request.path, header, request.body.clone().into()).await
     }
 
     /// Sends `$JS.API.<path>` with a header, in the same way.

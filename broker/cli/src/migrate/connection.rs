@@ -7,14 +7,14 @@ use api::jetstream::client::{self, Pager, Request};
 use api::jetstream::request;
 use api::jetstream::response::MsgGet;
 use api::jetstream::staging::Import;
-use api::jetstream::stream::{StoredMessage, StreamInfo, StreamState};
+use api::jetstream::stream::{Retention, StoredMessage, StreamConfig, StreamInfo, StreamState};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
 use super::error::Error;
 use super::snapshot::Snapshot;
-use super::states::{Parser, States};
+use super::states::{Exact, Parser};
 use crate::command::{ApiClient, Endpoint, RequestError};
 use crate::loader::Loader;
 
@@ -157,19 +157,25 @@ impl Connection {
         self.is_myelin() && !self.client.has_domain() || !is_clustered && self.client.has_version(2, 15)
     }
 
-    pub(super) async fn consumer_states(&self, stream: &str) -> Result<States, Error> {
-        let (mut parser, mut states, path) =
-            (Parser::default(), None, client::snapshot(stream, &Default::default()).path);
-        let wants_more = |chunk: &[u8]| {
-            states = parser.push(chunk);
-            states.is_none()
-        };
-        let result = Box::pin(self.client.read_backup_start(stream, wants_more)).await;
+    pub(super) async fn exact_states(&self, stream: &str) -> Result<Exact, Error> {
+        let (mut parser, path) = (Parser::default(), client::snapshot(stream, &Default::default()).path);
+        let result = Box::pin(self.client.read_backup_start(stream, |chunk| parser.push(chunk))).await;
         match result {
-            Ok(()) => Ok(states.unwrap_or_else(|| Err("the consumers' states are too large".to_owned()))),
-            Err(RequestError::Denied(_)) => Ok(Err(format!("the user may not publish to $JS.API.{path}"))),
+            Ok(()) => Ok(parser.finish()),
+            Err(RequestError::Denied(_)) => {
+                Ok(Exact::unreadable(format!("the user may not publish to $JS.API.{path}")))
+            }
             Err(error) => Err(self.error(&path, error)),
         }
+    }
+
+    /// Whether it is a work queue that remembers the filters of earlier consumers. Only its backup has them.
+    pub(super) async fn has_former_filters(&self, stream: &StreamConfig) -> Result<bool, Error> {
+        if stream.retention != Retention::WorkQueue {
+            return Ok(false);
+        }
+        let info = self.leaders_info(client::stream_info(&stream.name).with_health()).await?;
+        Ok(info.is_some_and(|info| info["health"]["former_filters"].is_u64()))
     }
 
     /// The first matching message at or after a sequence. `size` is what such a message is expected to have.

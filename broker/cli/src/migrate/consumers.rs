@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::error::jetstream::ErrorCode;
 use api::jetstream::staging::{Import, ImportedConsumer};
-use api::jetstream::stream::Retention;
 
 use super::connection::Connection;
 use super::copy::Pair;
 use super::error::Error;
 use super::inference::Inference;
 use super::snapshot::Snapshot;
+use super::states::Exact;
 use super::{plan, reader, states, verify};
 
 /// What a copy takes over of the source's consumers.
@@ -30,27 +30,32 @@ impl Wanted {
 /// The source's consumers, and warnings about the state that their copies will lack.
 pub(super) async fn read(connection: &Connection, stream: &Snapshot) -> Result<(Wanted, Vec<String>), Error> {
     let (mut wanted, mut warnings) = (Wanted::positions(stream), Vec::new());
-    let records_jobs = connection.is_myelin() && stream.info.config.retention == Retention::WorkQueue;
-    if !records_jobs && stream.consumers.values().all(|info| plan::is_settled(info, &stream.info)) {
+    let has_former_filters = connection.has_former_filters(&stream.info.config).await?;
+    if !has_former_filters && stream.consumers.values().all(|info| plan::is_settled(info, &stream.info)) {
         return Ok((wanted, warnings));
     }
-    let exact = match connection.reveals_consumers(&stream.info) {
-        true => connection.consumer_states(&stream.info.config.name).await?,
-        false => Err("the source reports only a summary".to_owned()),
-    };
-    match &exact {
-        Ok(exact) => wanted.job_record.clone_from(&exact.job_record),
-        Err(reason) if records_jobs => warnings.push(format!(
-            "jobs that no consumer matches will leave once a mirror or source has copied them, because {reason}"
-        )),
-        Err(_) => {}
+    let Exact { consumers: exact, job_record } =
+        match has_former_filters || connection.reveals_consumers(&stream.info) {
+            true => connection.exact_states(&stream.info.config.name).await?,
+            false => Exact::unreadable("the source reports only a summary".to_owned()),
+        };
+    // Without former filters, the consumers imply the record.
+    if has_former_filters {
+        let reason = exact.as_ref().err().map_or("its backup lacks them", String::as_str);
+        wanted.job_record = Some(job_record.ok_or_else(|| {
+            Error::Permanent(format!(
+                "cannot read the former filters of this work queue, because {reason}; without them, its copy could drop jobs \
+                 that wait for a consumer, so resolve that, or add --exclude {}",
+                stream.info.config.name
+            ))
+        })?);
     }
     for (name, consumer) in &mut wanted.consumers {
         let (info, what, summary) = (&stream.consumers[name], format!("consumer {name:?}"), consumer.clone());
         if plan::is_settled(info, &stream.info) {
             continue;
         }
-        let state = exact.as_ref().ok().and_then(|all| all.consumers.get(name));
+        let state = exact.as_ref().ok().and_then(|all| all.get(name));
         state.into_iter().for_each(|state| states::apply(consumer, info, state, &stream.info));
         if state.is_none() || consumer.listed().count() > ImportedConsumer::LISTED_MAX {
             consumer.clone_from(&summary);
@@ -109,9 +114,9 @@ pub(super) async fn compare(
             if exact.is_none() {
                 let failed =
                     |reason| Error::Permanent(format!("target: cannot verify {what}, because {reason}"));
-                exact = Some(pair.target.consumer_states(pair.name).await?.map_err(failed)?);
+                exact = Some(pair.target.exact_states(pair.name).await?.consumers.map_err(failed)?);
             }
-            if let Some(state) = exact.as_ref().and_then(|all| all.consumers.get(&name)) {
+            if let Some(state) = exact.as_ref().and_then(|all| all.get(&name)) {
                 states::apply(&mut copied, info, state, &copy.info);
             }
         }

@@ -7,8 +7,8 @@ use api::jetstream::staging::ImportedConsumer;
 use api::jetstream::stream::{Retention, StreamInfo};
 use jetstream::snapshot::archive::{CONSUMER, STATE};
 use jetstream::snapshot::document::{ConsumerDocument, ConsumerState};
+use jetstream::snapshot::extras::Extras;
 use jetstream::snapshot::{Reader, Unpacker};
-use jetstream::stream::backup;
 
 use super::plan;
 
@@ -16,15 +16,18 @@ use super::plan;
 const CONTENT_BYTES_MAX: usize = 256 << 20;
 
 /// What a backup has before its first message.
-#[derive(Default)]
 pub(super) struct Exact {
-    pub(super) consumers: BTreeMap<String, ConsumerState>,
-    /// Only Myelin has one.
+    /// The error says why they cannot be read.
+    pub(super) consumers: Result<BTreeMap<String, ConsumerState>, String>,
+    /// Only a work queue of Myelin has one. It precedes the consumers, so it may be read although they are too large.
     pub(super) job_record: Option<Vec<u8>>,
 }
 
-/// The error says why they cannot be read.
-pub(super) type States = Result<Exact, String>;
+impl Exact {
+    pub(super) fn unreadable(reason: String) -> Self {
+        Self { consumers: Err(reason), job_record: None }
+    }
+}
 
 /// Reads a backup up to its first message.
 #[derive(Default)]
@@ -32,17 +35,26 @@ pub(super) struct Parser {
     unpacker: Unpacker,
     reader: Reader,
     bytes: usize,
-    states: Exact,
+    consumers: BTreeMap<String, ConsumerState>,
+    job_record: Option<Vec<u8>>,
+    /// How the reading has ended.
+    end: Option<Result<(), String>>,
 }
 
 impl Parser {
-    /// Returns `None` while it needs more chunks.
-    pub(super) fn push(&mut self, chunk: &[u8]) -> Option<States> {
+    /// Returns whether it needs more chunks.
+    pub(super) fn push(&mut self, chunk: &[u8]) -> bool {
         self.unpacker.push(chunk);
-        match self.advance() {
-            Ok(is_complete) => is_complete.then(|| Ok(std::mem::take(&mut self.states))),
+        self.end = match self.advance() {
+            Ok(is_complete) => is_complete.then_some(Ok(())),
             Err(error) => Some(Err(format!("its backup is unreadable: {error}"))),
-        }
+        };
+        self.end.is_none()
+    }
+
+    pub(super) fn finish(self) -> Exact {
+        let end = self.end.unwrap_or_else(|| Err("the consumers' states are too large".to_owned()));
+        Exact { consumers: end.map(|()| self.consumers), job_record: self.job_record }
     }
 
     fn advance(&mut self) -> Result<bool, Box<dyn std::error::Error>> {
@@ -56,10 +68,11 @@ impl Parser {
                 }
                 let Some(entry) = self.reader.take()? else { break };
                 if entry.name == STATE {
-                    self.states.job_record = backup::job_record(&entry.payload)?;
+                    self.job_record =
+                        Some(Extras::decode(&entry.payload)?.jobs).filter(|own| !own.is_empty());
                 } else if let Some(name) = entry.name.strip_prefix(CONSUMER) {
                     let document: ConsumerDocument = serde_json::from_slice(&entry.payload)?;
-                    self.states.consumers.extend(
+                    self.consumers.extend(
                         document.state.map(|state| (String::from_utf8_lossy(name).into_owned(), state)),
                     );
                 }

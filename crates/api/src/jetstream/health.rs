@@ -185,6 +185,9 @@ pub struct StreamHealth {
     /// Unfinished replayed jobs. The consumers hold them, so the stream's state does not count them.
     #[serde(skip_serializing_if = "is_zero")]
     pub replaying: u64,
+    /// The number of filters that a work queue remembers of its deleted and edited consumers.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub former_filters: u64,
     /// Worst first.
     pub problems: Vec<Problem>,
     /// Only between servers, where `problems` includes those of the consumers.

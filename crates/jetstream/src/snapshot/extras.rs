@@ -58,7 +58,7 @@ impl Extras {
     }
 
     /// Reads the additions in a state entry.
-    pub(crate) fn decode(entry: &[u8]) -> Result<Self, serde_json::Error> {
+    pub fn decode(entry: &[u8]) -> Result<Self, serde_json::Error> {
         #[derive(Deserialize)]
         struct Document {
             #[serde(default)]

@@ -13,7 +13,6 @@ use crate::snapshot::document::SourcePosition;
 use crate::snapshot::extras::{Extras, SCHEDULES_MAX};
 use crate::source::index_name;
 use crate::stream::Stream;
-use crate::stream::state::JobRecord;
 use crate::stream::transfer::{self, ExportError};
 
 /// A point-in-time view of a stream, which yields the entries of its backup.
@@ -58,12 +57,6 @@ pub fn extras(stream: &Stream) -> Extras {
         schedules: is_listed.then(|| listed.collect()),
         jobs: stream.state.job_record.as_ref().map(|record| record.encode()).unwrap_or_default(),
     }
-}
-
-/// The job record in the state entry of a backup, if it has former filters. Otherwise the consumers imply it.
-pub fn job_record(entry: &[u8]) -> Result<Option<Vec<u8>>, serde_json::Error> {
-    let record = Extras::decode(entry)?.jobs;
-    Ok(JobRecord::decode(&record, 0).is_some_and(|own| own.has_filters()).then_some(record))
 }
 
 /// Messages that the stream had at the last call and has removed since, in no order. That leaves out lost messages, and

@@ -209,13 +209,20 @@ async fn a_dry_run_refuses_a_target_that_cannot_import_the_former_filters() {
 }
 
 #[tokio::test]
-async fn a_dry_run_warns_if_it_cannot_read_the_former_filters() {
-    let sides = start(Source::Myelin(NO_BACKUPS), "workqueue").await;
+async fn former_filters_that_cannot_be_read_stop_the_migration_before_its_fence() {
+    let mut sides = start(Source::Myelin(NO_BACKUPS), "workqueue").await;
+    put(&mut sides.old, "c", json!({})).await;
     let output = sides.migrate("--dry-run").expect(0).await;
-    assert_has(
-        &output,
-        "warning: A: jobs that no consumer matches will leave once a mirror or source has copied",
-    );
+    assert!(!output.contains("warning"), "{output}");
+
+    sides.old.ok("CONSUMER.DELETE.A.c", Value::Null).await;
+    for mode in ["--dry-run", "--cutover"] {
+        assert_has(
+            &sides.migrate(mode).expect(1).await,
+            "former filters of this work queue, because the user may not publish to $JS.API.STREAM.SNAPSHOT.A",
+        );
+    }
+    assert_eq!(sides.old.publish("a.job", "x").await, 1);
 }
 
 #[tokio::test]

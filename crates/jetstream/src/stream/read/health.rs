@@ -46,7 +46,8 @@ fn problem(ctx: &Context<'_>, severity: Severity, kind: Kind, detail: String) ->
 /// The health of the stream itself. The driver completes it with [`problems::add_to_stream`].
 pub(super) fn of_stream(ctx: &Context<'_>, unlogged: Option<&Notes>) -> StreamHealth {
     let replaying = ctx.state.consumers.iter_with_ids().map(|(_, own)| own.replayed_jobs() as u64).sum();
-    let mut health = StreamHealth { replaying, ..StreamHealth::default() };
+    let former_filters = ctx.state.job_record.as_ref().map_or(0, |record| record.filter_count() as u64);
+    let mut health = StreamHealth { replaying, former_filters, ..StreamHealth::default() };
     let Some(unlogged) = unlogged else {
         health.problems.push(problem(
             ctx,

@@ -43,8 +43,8 @@ impl JobRecord {
         &self.finished
     }
 
-    pub(crate) fn has_filters(&self) -> bool {
-        !self.filters.is_empty()
+    pub(crate) fn filter_count(&self) -> usize {
+        self.filters.len()
     }
 
     pub(super) fn bytes(&self) -> usize {

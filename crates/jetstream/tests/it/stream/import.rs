@@ -73,8 +73,7 @@ fn job_record() -> Vec<u8> {
     let jobs = queue.fetch(1);
     queue.answer(&jobs, "+ACK");
     queue.request(Request::DeleteConsumer { consumer: "c".into() }).unwrap();
-    let entry = backup::extras(&queue.bench.stream).encode_with(&Default::default()).unwrap();
-    backup::job_record(&entry).unwrap().unwrap()
+    backup::extras(&queue.bench.stream).jobs
 }
 
 fn copier() -> Value {
