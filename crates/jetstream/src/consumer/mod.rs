@@ -358,7 +358,7 @@ impl Consumer {
                 self.handle_removed(ctx, &removed[at], reason);
             }
         }
-        self.on_leader(|leader| leader.handle_removed_up_to(last.sequence));
+        self.on_leader(|leader| leader.handle_removed_together(removed));
     }
 
     /// Handles the removal of all messages up to this one.

@@ -75,6 +75,7 @@ impl Leader {
             self.count(Loss::RemovedUnread, 1);
         }
         self.working.remove(ctx, removed, reason);
+        self.working.forget_expected(std::slice::from_ref(removed));
     }
 
     /// Counts the undelivered ones of many messages that limits have removed. With a filter, it estimates from a sample.
@@ -94,9 +95,10 @@ impl Leader {
         self.cursor.recount(self.working.state());
     }
 
-    /// Messages up to this one were removed without a notice for each.
-    pub(in crate::consumer) fn handle_removed_up_to(&mut self, last: u64) {
-        if last > self.cursor.searched() {
+    /// These messages, in ascending order, were removed without a notice for each.
+    pub(in crate::consumer) fn handle_removed_together(&mut self, removed: &[Removed]) {
+        self.working.forget_expected(removed);
+        if removed.last().is_some_and(|last| last.sequence > self.cursor.searched()) {
             self.recount();
         }
     }

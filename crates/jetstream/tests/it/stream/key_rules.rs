@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::jetstream::health::Kind;
 use api::jetstream::job_requests::{Action, Hold};
+use api::jetstream::request::Purge;
 use bytes::Bytes;
 use jetstream::effect::Effect;
 use jetstream::stream::Input;
@@ -243,13 +244,24 @@ fn a_publish_waits_until_the_jobs_that_an_update_adds_to_a_backlog_are_counted()
 }
 
 #[test]
-fn with_too_many_keys_a_new_rule_keeps_the_counts_and_delays_no_publish() {
+fn with_too_many_keys_a_backlog_follows_new_rules_and_removals_and_delays_no_publish() {
     let mut queue = with_rules("a backlog=2", &[]);
     (0..66_000).for_each(|key| queue.send(&key.to_string(), Bytes::new()));
     assert_eq!(queue.acks().len(), 66_000);
     assert_eq!(queue.publish("a", 3), 2);
     queue.configure(json!({"key_rules": "a backlog=3"})).unwrap();
     assert_eq!(queue.publish("a", 3), 1);
+
+    let purge = |filter: &str| Request::Purge(Purge { filter: filter.to_owned(), ..Purge::default() });
+    for (removal, room) in [
+        (purge("s.65999.*"), 0),
+        (Request::DeleteMessage { sequence: 66_002, erase: false }, 1),
+        (purge("s.a.*"), 3),
+        (purge(""), 3),
+    ] {
+        queue.request(removal).unwrap();
+        assert_eq!(queue.publish("a", 4), room);
+    }
 }
 
 #[test]

@@ -1,10 +1,11 @@
 //! Counts a key's unfinished jobs for the `backlog` of its rule, from the moment at which the stream accepts them.
 
 use std::borrow::Cow;
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use store::Timestamp;
+use store::stream::Removed;
 
 use super::Scheduler;
 use crate::consumer::state::key::Key;
@@ -26,10 +27,10 @@ pub(crate) struct Backlog<'a> {
     pub(crate) is_counting: bool,
 }
 
-/// The accepted messages of keys with a limit that the consumer has yet to park, in order.
+/// The accepted messages of keys with a limit that the consumer has yet to park, by sequence.
 #[derive(Debug)]
 pub(super) struct Arrivals {
-    messages: VecDeque<(u64, Key)>,
+    messages: BTreeMap<u64, Key>,
     /// `None` once publishes no longer wait.
     next_tick: Option<Timestamp>,
     ticks_left: u8,
@@ -40,7 +41,7 @@ pub(super) struct Arrivals {
 impl Arrivals {
     pub(super) fn new(now: Timestamp) -> Self {
         let next_tick = Some(now.saturating_add(TICK));
-        Self { messages: VecDeque::new(), next_tick, ticks_left: COUNT_TICKS, lacks_proposed: true }
+        Self { messages: BTreeMap::new(), next_tick, ticks_left: COUNT_TICKS, lacks_proposed: true }
     }
 
     pub(super) fn advance(&mut self, now: Timestamp) {
@@ -55,7 +56,8 @@ impl Arrivals {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.messages.capacity() * size_of::<(u64, Key)>()
+        // Appending leaves the nodes of a tree half full.
+        self.messages.len() * 2 * size_of::<(u64, Key)>()
     }
 }
 
@@ -92,22 +94,32 @@ impl Scheduler {
 
     /// Counts a proposed message until the consumer has read it, unless it counts already.
     pub(crate) fn expect(&mut self, sequence: u64, subject: &[u8]) {
-        let Err(at) = self.arrivals.messages.binary_search_by_key(&sequence, |(own, _)| *own) else { return };
+        if self.arrivals.messages.contains_key(&sequence) {
+            return;
+        }
         let Some(name) = self.backlog(subject).and_then(|_| self.name_of(subject)) else { return };
         let key = Key::of_name(&name);
         self.shares.open(key, || name.into());
         self.shares.change(key, |share| share.arriving += 1);
-        self.arrivals.messages.insert(at, (sequence, key));
+        self.arrivals.messages.insert(sequence, key);
+    }
+
+    /// Stops counting the expected ones of these messages, which have left the stream.
+    #[inline]
+    pub(crate) fn forget_expected(&mut self, removed: &[Removed]) {
+        if self.arrivals.messages.is_empty() {
+            return;
+        }
+        for key in removed.iter().filter_map(|message| self.arrivals.messages.remove(&message.sequence)) {
+            self.shares.change(key, |share| share.arriving -= 1);
+        }
     }
 
     /// The consumer has parked or passed the messages up to this one. With `is_all`, it knows the key of every stored job.
     pub(crate) fn note_read(&mut self, last: u64, is_all: bool) {
         let Arrivals { messages, next_tick, .. } = &mut self.arrivals;
-        while let Some((_, key)) = messages.pop_front_if(|(sequence, _)| *sequence <= last) {
-            self.shares.change(key, |share| share.arriving -= 1);
-        }
-        if messages.capacity() > 4 * messages.len().max(16) {
-            messages.shrink_to(2 * messages.len());
+        while let Some(first) = messages.first_entry().filter(|first| *first.key() <= last) {
+            self.shares.change(first.remove(), |share| share.arriving -= 1);
         }
         next_tick.take_if(|_| is_all);
     }

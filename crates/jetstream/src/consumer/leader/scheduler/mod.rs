@@ -301,6 +301,7 @@ impl Scheduler {
 
     /// All messages up to this one have left the stream.
     pub(super) fn purge(&mut self, up_to: u64) {
+        self.note_read(up_to, false);
         self.lanes.purge(up_to);
         let active = self.active.range(..=up_to).filter(|(_, (_, state))| *state != JobState::Absent);
         Vec::from_iter(active.map(|(job, _)| *job)).into_iter().for_each(|job| self.shift(job, None));

@@ -323,6 +323,11 @@ impl WorkingCopy {
         advisory::terminated(ctx, &self.definition, ack, "Unacknowledged message was deleted");
     }
 
+    /// Takes messages that left the stream before the consumer read them out of their keys' backlogs.
+    pub(super) fn forget_expected(&mut self, removed: &[Removed]) {
+        self.scheduler.iter_mut().for_each(|own| own.forget_expected(removed));
+    }
+
     /// All messages up to this one left the stream.
     pub(super) fn purge(&mut self, ctx: &Context<'_>, up_to: u64) {
         if self.state.pending.first_key_value().is_some_and(|(first, _)| *first <= up_to) {
