@@ -162,8 +162,8 @@ impl Connection {
         let result = Box::pin(self.client.read_backup_start(stream, |chunk| parser.push(chunk))).await;
         match result {
             Ok(()) => Ok(parser.finish()),
-            Err(RequestError::Denied(_)) => {
-                Ok(Exact::unreadable(format!("the user may not publish to $JS.API.{path}")))
+            Err(RequestError::Denied(text)) => {
+                Ok(Exact::unreadable(format!("the user lacks a permission ({text})")))
             }
             Err(error) => Err(self.error(&path, error)),
         }

@@ -28,9 +28,13 @@ impl Wanted {
 }
 
 /// The source's consumers, and warnings about the state that their copies will lack.
-pub(super) async fn read(connection: &Connection, stream: &Snapshot) -> Result<(Wanted, Vec<String>), Error> {
+pub(super) async fn read(
+    connection: &Connection,
+    stream: &Snapshot,
+    wants_job_record: bool,
+) -> Result<(Wanted, Vec<String>), Error> {
     let (mut wanted, mut warnings) = (Wanted::positions(stream), Vec::new());
-    let has_former_filters = connection.has_former_filters(&stream.info.config).await?;
+    let has_former_filters = wants_job_record && connection.has_former_filters(&stream.info.config).await?;
     if !has_former_filters && stream.consumers.values().all(|info| plan::is_settled(info, &stream.info)) {
         return Ok((wanted, warnings));
     }
@@ -39,7 +43,7 @@ pub(super) async fn read(connection: &Connection, stream: &Snapshot) -> Result<(
             true => connection.exact_states(&stream.info.config.name).await?,
             false => Exact::unreadable("the source reports only a summary".to_owned()),
         };
-    // Without former filters, the consumers imply the record.
+    // Without former filters, the target takes the jobs that a worker has passed as the finished ones.
     if has_former_filters {
         let reason = exact.as_ref().err().map_or("its backup lacks them", String::as_str);
         wanted.job_record = Some(job_record.ok_or_else(|| {
@@ -78,14 +82,12 @@ pub(super) async fn read(connection: &Connection, stream: &Snapshot) -> Result<(
     Ok((wanted, warnings))
 }
 
-/// Fails if the target cannot import a job record. It asks with a malformed one, which no server takes.
+/// Fails if the target's user may not import, or if the target cannot import the job record. It asks with a malformed
+/// record, which no server takes.
 pub(super) async fn check_target(pair: &Pair<'_>, wanted: &Wanted) -> Result<(), Error> {
-    if wanted.job_record.is_none() {
-        return Ok(());
-    }
     let refusals = [ErrorCode::FEATURE_NOT_SUPPORTED, ErrorCode::INVALID_JSON];
     match pair.target.import(pair.name, &Import::JobRecord(Vec::new())).await {
-        Err(Error::Api { error, .. }) if refusals.iter().any(|code| code.is(&error)) => {
+        Err(Error::Api { error, .. }) if wanted.job_record.is_some() && refusals.iter().any(|code| code.is(&error)) => {
             Err(Error::Permanent(
                 "the target cannot import the former filters of a work queue yet; upgrade it, and finalize the upgrade"
                     .to_owned(),

@@ -184,7 +184,7 @@ impl Migration<'_> {
     async fn wanted_consumers(&self, source: &Snapshot, is_exact: bool) -> Result<consumers::Wanted, Error> {
         let name = &source.info.config.name;
         let (mut wanted, warnings) = match is_exact {
-            true => consumers::read(&self.source, source).await?,
+            true => consumers::read(&self.source, source, self.options.mode != Mode::Verify).await?,
             false => (consumers::Wanted::positions(source), Vec::new()),
         };
         if self.warned.lock().insert(name.clone(), warnings.clone()).as_ref() != Some(&warnings) {

@@ -5,7 +5,9 @@ use testkit::jetstream::{CONFIG, JetStream, ack_subject, delivery};
 use testkit::jetstream_cluster::JetStreamCluster;
 use testkit::{Client, Server};
 
-use super::{Run, assert_has, await_messages, durable, fetched, fill, myelin, old_target, sequences, url};
+use super::{
+    READY, Run, assert_has, await_messages, durable, fetched, fill, myelin, old_target, sequences, url,
+};
 
 /// Without backups, a server shows as little as a cluster of nats-server.
 const NO_BACKUPS: &str = "no_auth_user: u
@@ -219,10 +221,26 @@ async fn former_filters_that_cannot_be_read_stop_the_migration_before_its_fence(
     for mode in ["--dry-run", "--cutover"] {
         assert_has(
             &sides.migrate(mode).expect(1).await,
-            "former filters of this work queue, because the user may not publish to $JS.API.STREAM.SNAPSHOT.A",
+            "former filters of this work queue, because the user lacks a permission \
+             (Permissions Violation for Publish to \"$JS.API.STREAM.SNAPSHOT.A\")",
         );
     }
     assert_eq!(sides.old.publish("a.job", "x").await, 1);
+
+    // A comparison does not need them.
+    let mut following = Run::start(&sides.urls[0], &sides.urls[1], &[]);
+    following.await_line(READY).await;
+    following.kill().await;
+    Run::start(&sides.urls[0], &sides.urls[1], &["--verify"]).expect(0).await;
+}
+
+#[tokio::test]
+async fn a_dry_run_refuses_a_target_whose_user_may_not_import() {
+    let mut sides = start(Source::Standalone(""), "limits").await;
+    let target =
+        Server::start(&myelin(), &format!("{CONFIG}\n{}", NO_BACKUPS.replace("SNAPSHOT", "IMPORT"))).await;
+    sides.urls[1] = url(&target);
+    assert_has(&sides.migrate("--dry-run").expect(1).await, "$JS.API.STREAM.IMPORT.A\"; grant that");
 }
 
 #[tokio::test]
