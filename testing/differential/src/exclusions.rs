@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::document::{count, items};
 use crate::mode::Mode;
-use crate::step::{Action, BRIEF, LETTERS, Origin, Step};
+use crate::step::{Action, BRIEF, LETTERS, Origin, Step, StreamId};
 use crate::view::{View, is_blocked, is_filtered, is_ordered, origins};
 
 const MYELIN_OPTIONS: [&str; 4] =
@@ -88,9 +88,10 @@ pub(crate) fn promise(mode: Mode, origin: Origin) -> Promise {
 
 /// The fields that are not compared after these steps, besides times and topology.
 pub(crate) fn dropped_fields(mode: Mode, earlier: &[Step]) -> Vec<&'static str> {
-    // `_nats.ver` is the compatible version of nats-server, which each release may raise.
+    // `_nats.ver` is the compatible version of nats-server, which each release may raise. In the last release, `busiest`
+    // also has the keys whose next job waits only for a worker.
     let mut dropped =
-        if mode.uses_last_release() { vec!["_nats.ver"] } else { vec!["metadata", "description"] };
+        if mode.uses_last_release() { vec!["_nats.ver", "busiest"] } else { vec!["metadata", "description"] };
     // A migration repeats pending messages, which changes these counts.
     if mode == Mode::Migrate {
         dropped.extend(["consumer_seq", "number", "attempt", "num_redelivered"]);
@@ -118,6 +119,8 @@ pub(crate) fn reason(mode: Mode, step: &Step, view: &View, earlier: &[Step]) -> 
         .or_else(|| situation.lost_memory(mode))
         .or_else(|| situation.dead_letters(mode))
         .or_else(|| situation.schedules(mode))
+        .or_else(|| situation.sourced_rollup(mode))
+        .or_else(|| situation.former_filters(mode))
         .or_else(|| {
             situation
                 .stream_difference()
@@ -357,6 +360,50 @@ impl Situation<'_> {
             .then_some("differs: nats-server and the last release drop the schedules of an interest stream")
     }
 
+    fn sourced_rollup(&self, mode: Mode) -> Reason {
+        let rolls_up_all = |step: &Step| step.field("Nats-Rollup") == "all";
+        let is_affected = match self.step.action {
+            Action::CreateStream | Action::UpdateStream => {
+                let part =
+                    |name| if self.step.has(name) { self.step.field(name) } else { &self.config[name] };
+                is_shared(part("sources"), part("subjects")) && self.earlier.iter().any(rolls_up_all)
+            }
+            _ => rolls_up_all(self.step) && self.has_shared_copy(self.step.stream),
+        };
+        (is_affected && (mode.uses_nats_server() || mode.uses_last_release()))
+            .then_some("differs: a sourced rollup of all subjects leaves the messages from elsewhere")
+    }
+
+    /// Whether the stream's messages reach one that also gets others.
+    fn has_shared_copy(&self, origin: StreamId) -> bool {
+        self.view.copies(origin).any(|copy| {
+            let config = &self.view.stream(copy)["config"];
+            is_shared(&config["sources"], &config["subjects"]) || self.has_shared_copy(copy)
+        })
+    }
+
+    /// Keeps a work queue from having both a copy and a former filter.
+    fn former_filters(&self, mode: Mode) -> Reason {
+        let is_queue = |stream: &Value| stream["config"]["retention"] == "workqueue";
+        let ends_filter = |step: &Step| match step.action {
+            Action::DeleteConsumer => true,
+            Action::UpdateConsumer => step.has("filter_subject") || step.has("filter_subjects"),
+            _ => false,
+        };
+        let is_affected = match self.step.action {
+            Action::CreateStream | Action::UpdateStream => {
+                origins(self.step.stream.0, &json!(self.step.fields)).any(|(id, _)| {
+                    is_queue(self.view.stream(id))
+                        && self.earlier.iter().any(|step| step.stream == id && ends_filter(step))
+                })
+            }
+            _ => ends_filter(self.step) && is_queue(self.stream) && self.is_copied(),
+        };
+        (is_affected && matches!(mode, Mode::Fresh | Mode::Finalize)).then_some(
+            "differs: the last release drops the copied jobs of a subject that has lost its consumer",
+        )
+    }
+
     fn dead_letters(&self, mode: Mode) -> Reason {
         use Action::*;
         let step = self.step;
@@ -511,6 +558,11 @@ fn has_republished(steps: &[Step]) -> bool {
 
 fn ends_in_gap(state: &Value) -> bool {
     items(&state["deleted"]).contains(&state["last_seq"])
+}
+
+/// Whether a stream has a source, and another source or subjects.
+fn is_shared(sources: &Value, subjects: &Value) -> bool {
+    !items(sources).is_empty() && items(sources).len() + items(subjects).len() > 1
 }
 
 fn is_limited(config: &Value) -> bool {
