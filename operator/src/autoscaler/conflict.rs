@@ -33,7 +33,7 @@ impl Others {
         let api: Api<HorizontalPodAutoscaler> = Api::namespaced(context.client.clone(), namespace);
         for other in api.list(&ListParams::default()).await? {
             let description = format!("HorizontalPodAutoscaler `{}`", other.name_any());
-            let Some(target) = other.spec.map(|spec| spec.scale_target_ref) else { continue };
+            let target = other.spec.scale_target_ref;
             let other = Other { description, api_version: target.api_version, kind: target.kind };
             others.0.entry(target.name).or_default().push(other);
         }

@@ -177,7 +177,7 @@ mod tests {
         let plan = |config, change| planned(&json!({}), config, change);
         assert_eq!(plan(ON, |it| it.live.servers[1].revision.clear()).paused(), Some(true));
         let other_image = |it: &mut Observed<'_>| {
-            let spec = it.live.stateful_set.as_mut().unwrap().spec.as_mut().unwrap();
+            let spec = &mut it.live.stateful_set.as_mut().unwrap().spec;
             spec.template.spec.as_mut().unwrap().containers[0].image = Some("broker:1".to_owned());
         };
         assert_eq!(plan(ON, other_image), Plan::Rollout);
@@ -197,9 +197,7 @@ mod tests {
             it.live.servers[1].revision.clear();
         };
         assert_eq!(plan(rejected_during_a_rollout), Plan::Enabled);
-        let larger = |it: &mut Observed<'_>| {
-            it.live.stateful_set.as_mut().unwrap().spec.as_mut().unwrap().replicas = Some(5)
-        };
+        let larger = |it: &mut Observed<'_>| it.live.stateful_set.as_mut().unwrap().spec.replicas = Some(5);
         assert_eq!(plan(larger), Plan::ScaleDown);
     }
 }

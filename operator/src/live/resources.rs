@@ -79,7 +79,7 @@ impl Resources {
     /// Replicas that the StatefulSet asks for.
     #[must_use]
     pub fn replicas(&self) -> Option<i32> {
-        self.stateful_set.as_ref()?.spec.as_ref()?.replicas
+        self.stateful_set.as_ref()?.spec.replicas
     }
 
     /// The revision of new pods; `None` until the StatefulSet controller has seen the last change.
@@ -91,7 +91,7 @@ impl Resources {
     /// The image of new pods.
     #[must_use]
     pub fn image(&self) -> Option<&str> {
-        server_container(self.stateful_set.as_ref()?.spec.as_ref()?.template.spec.as_ref()?)?.image.as_deref()
+        server_container(self.stateful_set.as_ref()?.spec.template.spec.as_ref()?)?.image.as_deref()
     }
 
     /// The PVCs of the servers that exist or are wanted. PVCs retained after a scale-down are left out.

@@ -61,7 +61,7 @@ pub struct Inputs<'a> {
 pub fn build(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) -> StatefulSet {
     StatefulSet {
         metadata: identity.owned(identity.name.clone()),
-        spec: Some(StatefulSetSpec {
+        spec: StatefulSetSpec {
             service_name: Some(identity.headless()),
             replicas: Some(inputs.replicas),
             // Servers need each other to become ready, so an ordered start would deadlock.
@@ -77,7 +77,7 @@ pub fn build(identity: &Identity, cluster: &NatsCluster, inputs: &Inputs<'_>) ->
             volume_claim_templates: storage::claim_templates(identity, cluster, inputs.claim_size),
             persistent_volume_claim_retention_policy: storage::retention(cluster),
             ..StatefulSetSpec::default()
-        }),
+        },
         ..StatefulSet::default()
     }
 }
@@ -258,7 +258,12 @@ fn volumes(identity: &Identity, cluster: &NatsCluster, tls: &[TlsFiles]) -> Vec<
     let secret = |name: String, items: Vec<(String, String)>| VolumeProjection {
         secret: Some(SecretProjection {
             name,
-            items: Some(items.into_iter().map(|(key, path)| KeyToPath { key, path, mode: None }).collect()),
+            items: Some(
+                items
+                    .into_iter()
+                    .map(|(key, path)| KeyToPath { key, path, ..KeyToPath::default() })
+                    .collect(),
+            ),
             optional: None,
         }),
         ..VolumeProjection::default()
@@ -278,7 +283,11 @@ fn volumes(identity: &Identity, cluster: &NatsCluster, tls: &[TlsFiles]) -> Vec<
     };
     let mut volumes = vec![Volume {
         name: "config".to_owned(),
-        projected: Some(ProjectedVolumeSource { default_mode: Some(FILE_MODE), sources: Some(sources) }),
+        projected: Some(ProjectedVolumeSource {
+            default_mode: Some(FILE_MODE),
+            sources: Some(sources),
+            ..ProjectedVolumeSource::default()
+        }),
         ..Volume::default()
     }];
     volumes.extend(SCRATCH_VOLUMES.map(empty));
@@ -342,7 +351,7 @@ fn default_spread(identity: &Identity) -> Vec<TopologySpreadConstraint> {
 /// Adds a preference for a node without another server, unless the pods have an anti-affinity. The scheduler ignores
 /// both default spread constraints on nodes without a zone label.
 pub fn prefer_separate_nodes(set: &mut StatefulSet) {
-    let Some(spec) = &mut set.spec else { return };
+    let spec = &mut set.spec;
     let pod_affinity_term = PodAffinityTerm {
         label_selector: Some(spec.selector.clone()),
         topology_key: "kubernetes.io/hostname".to_owned(),

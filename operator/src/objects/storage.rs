@@ -78,6 +78,7 @@ pub fn ephemeral_volume(cluster: &NatsCluster) -> Option<Volume> {
         empty_dir: Some(EmptyDirVolumeSource {
             medium: (ephemeral.medium == Medium::Memory).then(|| "Memory".to_owned()),
             size_limit: ephemeral.size_limit.clone().map(Quantity),
+            ..EmptyDirVolumeSource::default()
         }),
         ..Volume::default()
     })

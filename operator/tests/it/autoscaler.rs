@@ -65,7 +65,7 @@ pub(super) async fn deploy(world: &World, replicas: i32) {
 }
 
 pub(super) async fn replicas(world: &World) -> i32 {
-    world.api::<Deployment>().get("workers").await.unwrap().spec.unwrap().replicas.unwrap()
+    world.api::<Deployment>().get("workers").await.unwrap().spec.replicas.unwrap()
 }
 
 pub(super) async fn until_replicas(world: &World, wanted: i32) {
@@ -562,14 +562,14 @@ async fn messages_of_a_stream_scale_a_statefulset() {
     publish(&world, 12).await;
     // `1*` is a word of its own and no wildcard, so it is nobody's subject.
     never("a set of another size", async || {
-        (sets.get("workers").await.unwrap().spec.unwrap().replicas != Some(0)).then_some(())
+        (sets.get("workers").await.unwrap().spec.replicas != Some(0)).then_some(())
     })
     .await;
     let source = json!({ "clusterRef": { "name": "demo" }, "workqueue": { "stream": "ORDERS", "filter": "orders.*", "target": 4 } });
     let target = json!({ "scaleTargetRef": { "kind": "StatefulSet", "name": "workers" } });
     apply(&world, "scaler", quick(source, target)).await.unwrap();
     until("three replicas", async || {
-        (sets.get("workers").await.unwrap().spec.unwrap().replicas == Some(3)).then_some(())
+        (sets.get("workers").await.unwrap().spec.replicas == Some(3)).then_some(())
     })
     .await;
 }

@@ -27,7 +27,7 @@ async fn a_replicaset_is_scaled() {
     let target = json!({ "scaleTargetRef": { "kind": "ReplicaSet", "name": "workers" } });
     apply(&world, "scaler", quick(consumer(), target)).await.unwrap();
     until("four replicas", async || {
-        (sets.get("workers").await.unwrap().spec.unwrap().replicas == Some(4)).then_some(())
+        (sets.get("workers").await.unwrap().spec.replicas == Some(4)).then_some(())
     })
     .await;
 }

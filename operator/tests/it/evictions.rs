@@ -20,8 +20,8 @@ pub(crate) async fn until_allowed(world: &World, evictions: i32) {
         let (mut ready, mut allowed) = (0, 0);
         for budget in world.api::<PodDisruptionBudget>().list(&ListParams::default()).await.unwrap() {
             let status = budget.status.filter(|it| it.observed_generation == budget.metadata.generation)?;
-            ready += status.current_healthy;
-            allowed += status.disruptions_allowed;
+            ready += status.current_healthy.unwrap_or(0);
+            allowed += status.disruptions_allowed.unwrap_or(0);
         }
         (ready == 3 && allowed == evictions).then_some(())
     })

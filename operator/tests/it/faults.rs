@@ -75,7 +75,7 @@ fn owners<K: ResourceExt>(object: &K) -> Vec<String> {
 async fn is_consistent(world: &World) {
     let config = world.api::<Secret>().get("demo-config").await.unwrap();
     let set = world.api::<StatefulSet>().get("demo").await.unwrap();
-    let template = set.spec.unwrap().template.metadata.unwrap().annotations.unwrap();
+    let template = set.spec.template.metadata.unwrap().annotations.unwrap();
     assert_eq!(config.annotations()["myelin.dev/restart-hash"], template["myelin.dev/restart-hash"]);
     let text = operator::objects::secrets::text(&config, "nats.conf").unwrap();
     assert!(text.contains(&config.annotations()["myelin.dev/config-hash"]), "{text}");
@@ -178,7 +178,7 @@ async fn a_write_on_an_outdated_object_conflicts_and_the_reconcile_reads_it_agai
         other => panic!("{other:?}"),
     }
     reconcile(Arc::new(outdated), context).await.unwrap();
-    assert_eq!(world.api::<StatefulSet>().get("demo").await.unwrap().spec.unwrap().replicas, Some(3));
+    assert_eq!(world.api::<StatefulSet>().get("demo").await.unwrap().spec.replicas, Some(3));
 }
 
 #[tokio::test]

@@ -254,7 +254,7 @@ fn openshift_assigns_the_ids_of_server_pods() {
         claim_size: None,
         openshift: true,
     };
-    let pod = stateful_set::build(&identity, &cluster, &inputs).spec.unwrap().template.spec.unwrap();
+    let pod = stateful_set::build(&identity, &cluster, &inputs).spec.template.spec.unwrap();
     let context = pod.security_context.unwrap();
     assert_eq!((context.run_as_user, context.run_as_group, context.fs_group), (None, None, None));
     assert_eq!(context.run_as_non_root, Some(true));

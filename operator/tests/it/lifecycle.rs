@@ -184,7 +184,7 @@ async fn a_cluster_grows_and_shrinks_one_server_at_a_time() {
     let mut fewest_asked_for = 4;
     until("two servers to be left", async || {
         let set = world.api::<StatefulSet>().get("demo").await.unwrap();
-        let asked = set.spec.unwrap().replicas.unwrap();
+        let asked = set.spec.replicas.unwrap();
         assert!(asked >= fewest_asked_for - 1, "from {fewest_asked_for} to {asked} in one step");
         fewest_asked_for = asked;
         (asked == 2 && world.pods().await.len() == 2).then_some(())
@@ -344,7 +344,7 @@ async fn a_paused_cluster_is_reported_and_not_written() {
     let paused = json!({ (annotation::PAUSED): "true" });
     world.apply_with("demo", spec(2), paused).await.unwrap();
     world.until_condition("demo", "Paused", "True", "Paused").await;
-    assert_eq!(world.api::<StatefulSet>().get("demo").await.unwrap().spec.unwrap().replicas, Some(1));
+    assert_eq!(world.api::<StatefulSet>().get("demo").await.unwrap().spec.replicas, Some(1));
     world.apply("demo", spec(2)).await.unwrap();
     until("two servers", async || {
         (world.until_ready("demo").await.status?.ready_replicas == 2).then_some(())

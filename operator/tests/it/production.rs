@@ -176,7 +176,7 @@ async fn the_disruption_budget_follows_the_servers_while_a_secret_is_missing() {
     patch_pod(&world, json!({ "conditions": [] })).await;
     until("the budget to count one pod and allow no eviction", async || {
         let status = world.api::<PodDisruptionBudget>().get("demo").await.unwrap().status?;
-        ((status.current_healthy, status.disruptions_allowed) == (1, 0)).then_some(())
+        ((status.current_healthy, status.disruptions_allowed.unwrap_or(0)) == (Some(1), 0)).then_some(())
     })
     .await;
 }

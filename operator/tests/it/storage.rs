@@ -157,7 +157,7 @@ async fn a_volume_grows_under_a_running_server() {
     world.until_condition("demo", "StorageExpanded", "True", "UpToDate").await;
     let fresh = world.api::<StatefulSet>().get("demo").await.unwrap();
     assert_ne!(fresh.uid(), set, "the StatefulSet was made anew");
-    let template = fresh.spec.unwrap().volume_claim_templates.unwrap().remove(0);
+    let template = fresh.spec.volume_claim_templates.unwrap().remove(0);
     let asked = template.spec.unwrap().resources.unwrap().requests.unwrap();
     assert_eq!(asked["storage"].0, "2Gi");
     assert_eq!(world.pods().await[0].uid(), pod, "the pod stayed");
@@ -356,7 +356,7 @@ async fn killed_between_any_two_writes_of_growth_the_volume_grows_and_the_pod_st
         until("a StatefulSet of the new size", async || {
             pass(&world, None).await;
             let set = world.api::<StatefulSet>().get_opt("demo").await.unwrap()?;
-            let template = set.spec?.volume_claim_templates?.pop()?;
+            let template = set.spec.volume_claim_templates?.pop()?;
             let size = template.spec?.resources?.requests?.remove("storage")?;
             (set.metadata.deletion_timestamp.is_none() && size.0 == "2Gi").then_some(())
         })

@@ -58,7 +58,7 @@ async fn identities(world: &World) -> Value {
     let set = world.api::<StatefulSet>().get("demo").await.unwrap();
     let claims = world.api::<PersistentVolumeClaim>().list(&ListParams::default()).await.unwrap();
     let claims: Vec<_> = claims.iter().map(|claim| (claim.name_any(), claim.uid())).collect();
-    json!([set.uid(), set.spec.unwrap().template, claims, world.pods().await[0].uid()])
+    json!([set.uid(), set.spec.template, claims, world.pods().await[0].uid()])
 }
 
 #[tokio::test]

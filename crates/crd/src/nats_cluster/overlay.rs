@@ -127,6 +127,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_overlay_takes_fields_that_are_newer_than_kubernetes_1_34() {
+        let overlay = json!({
+            "schedulingGroup": {"podGroupName": "servers"},
+            "volumes": [{"name": "logs", "emptyDir": {"mode": 0o750}}],
+        });
+        let pod = json!(parse(overlay.as_object().unwrap()).unwrap());
+        for field in ["schedulingGroup", "volumes"] {
+            assert_eq!(pod[field], overlay[field]);
+        }
+    }
+
+    #[test]
     fn a_faulty_overlay_is_refused_with_the_place() {
         let server = |field: &str, value: Value| json!({"containers": [{"name": "nats", field: value}]});
         for (overlay, part) in [

@@ -18,7 +18,7 @@ const SUCCESSFUL_CREATE: &str = "SuccessfulCreate";
 /// does not fail the reconcile.
 pub async fn cause(client: &Client, set: Option<&StatefulSet>, servers: &[Server]) -> Option<String> {
     let set = set?;
-    let replicas = set.spec.as_ref()?.replicas?;
+    let replicas = set.spec.replicas?;
     if (0..replicas).all(|ordinal| servers.iter().any(|server| server.ordinal == ordinal)) {
         return None;
     }

@@ -91,7 +91,9 @@ pub async fn apply(
             return Ok(());
         };
         let selected = count(servers, |server| is_in_main(server) == is_main);
-        if plan.catching_up.is_some() && live.status.is_some_and(|it| it.current_healthy > selected) {
+        if plan.catching_up.is_some()
+            && live.status.is_some_and(|it| it.current_healthy.unwrap_or(0) > selected)
+        {
             let change = json!({ "metadata": { "annotations": { RECOUNT_AT: observed.now.to_string() } } });
             let name = budget.name_any();
             let result = writer.merge::<PodDisruptionBudget>(&identity.namespace, &name, &change).await;

@@ -102,17 +102,17 @@ pub fn plan(observed: &Observed<'_>, settings: &Settings, replicas: i32, restart
 /// Only a new value of `restart-at` restarts the servers. A deployment tool may remove the annotation at any time.
 fn keep_restart_request(observed: &Observed<'_>, wanted: &mut StatefulSet) -> Option<()> {
     let last = match &observed.live.stateful_set {
-        Some(set) => set.spec.as_ref()?.template.metadata.as_ref()?.annotations.as_ref()?.get(RESTART_AT),
+        Some(set) => set.spec.template.metadata.as_ref()?.annotations.as_ref()?.get(RESTART_AT),
         None => observed.live.servers.iter().max_by_key(|server| server.created)?.restart_at.as_ref(),
     }?;
-    let annotations = wanted.spec.as_mut()?.template.metadata.as_mut()?.annotations.as_mut()?;
+    let annotations = wanted.spec.template.metadata.as_mut()?.annotations.as_mut()?;
     annotations.entry(RESTART_AT.to_owned()).or_insert_with(|| last.clone());
     Some(())
 }
 
 /// Whether adding the default anti-affinity would restart servers, which an operator upgrade must not do.
 fn runs_without_anti_affinity(observed: &Observed<'_>) -> bool {
-    match observed.live.stateful_set.as_ref().and_then(|set| set.spec.as_ref()?.template.spec.as_ref()) {
+    match observed.live.stateful_set.as_ref().and_then(|set| set.spec.template.spec.as_ref()) {
         Some(template) => !has_anti_affinity(template),
         None => observed.live.servers.iter().any(|server| !server.has_anti_affinity),
     }
@@ -144,10 +144,8 @@ async fn take_step(context: &Context, observed: &Observed<'_>, plan: &Plan) -> R
         Step::Apply(wanted) => {
             let applied = writer.apply(namespace, wanted).await?;
             let live = &observed.live;
-            let specs =
-                live.stateful_set.as_ref().and_then(|old| old.spec.as_ref()).zip(applied.spec.as_ref());
-            let starts_rollout =
-                !live.servers.is_empty() && specs.is_some_and(|(old, new)| old.template != new.template);
+            let starts_rollout = !live.servers.is_empty()
+                && live.stateful_set.as_ref().is_some_and(|old| old.spec.template != applied.spec.template);
             return Ok(Outcome {
                 revision: current_revision(&applied),
                 is_recreating: false,
@@ -185,7 +183,7 @@ pub fn progressing(outcome: &Outcome) -> Option<Finding> {
 
 /// What counts in the templates of claims, without what the API server fills in.
 fn templates(set: &StatefulSet) -> Vec<Value> {
-    let templates = set.spec.as_ref().and_then(|spec| spec.volume_claim_templates.as_ref());
+    let templates = set.spec.volume_claim_templates.as_ref();
     let reduced = |template: &PersistentVolumeClaim| {
         let claim = Pvc::of(template);
         let spec = template.spec.as_ref();

@@ -15,10 +15,8 @@ use crate::live::server::{Server, count};
 
 /// Adds the label to the pod template, unless only that would restart the servers.
 pub(super) fn label_template(observed: &Observed<'_>, image: &str, wanted: &mut StatefulSet) {
-    if (template_has_label(observed) || observed.live.image().is_some_and(|live| live != image))
-        && let Some(spec) = &mut wanted.spec
-    {
-        let labels = spec.template.metadata.get_or_insert_default().labels.get_or_insert_default();
+    if template_has_label(observed) || observed.live.image().is_some_and(|live| live != image) {
+        let labels = wanted.spec.template.metadata.get_or_insert_default().labels.get_or_insert_default();
         labels.insert(SERVING_LABEL.to_owned(), true.to_string());
     }
 }
@@ -33,7 +31,7 @@ pub(super) fn select(observed: &Observed<'_>, mut service: Service) -> Service {
 }
 
 fn template_has_label(observed: &Observed<'_>) -> bool {
-    match observed.live.stateful_set.as_ref().and_then(|set| set.spec.as_ref()?.template.metadata.as_ref()) {
+    match observed.live.stateful_set.as_ref().and_then(|set| set.spec.template.metadata.as_ref()) {
         Some(template) => template.labels.as_ref().is_some_and(|labels| labels.contains_key(SERVING_LABEL)),
         None => pods_have_label(observed),
     }

@@ -248,10 +248,11 @@ async fn an_account_whose_finalizer_cannot_be_removed_does_not_stop_its_cluster(
 }
 
 async fn token(world: &World, service_account: &str, audience: &str) -> Login {
-    let spec = TokenRequestSpec { audiences: vec![audience.to_owned()], ..TokenRequestSpec::default() };
-    let (api, request) = (world.api::<ServiceAccount>(), TokenRequest { spec, ..TokenRequest::default() });
+    let spec = TokenRequestSpec { audiences: Some(vec![audience.to_owned()]), ..TokenRequestSpec::default() };
+    let (api, request) =
+        (world.api::<ServiceAccount>(), TokenRequest { spec: Some(spec), ..TokenRequest::default() });
     let issued = api.create_token_request(service_account, &PostParams::default(), &request).await.unwrap();
-    Login::Token(issued.status.unwrap().token)
+    Login::Token(issued.status.unwrap().token.unwrap())
 }
 
 #[tokio::test]

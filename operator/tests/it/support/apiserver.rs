@@ -207,7 +207,7 @@ async fn grant(client: &Client, parameters: &PatchParams) {
     let binding = ClusterRoleBinding {
         metadata: metadata(),
         role_ref: RoleRef {
-            api_group: "rbac.authorization.k8s.io".to_owned(),
+            api_group: Some("rbac.authorization.k8s.io".to_owned()),
             kind: "ClusterRole".to_owned(),
             name: "operator".to_owned(),
         },

@@ -261,8 +261,10 @@ impl Kubelet {
             let Some(projection) = &source.secret else { continue };
             let secret = secrets.get(&projection.name).await?;
             let keys = secret.data.iter().flat_map(BTreeMap::keys);
-            let all =
-                || keys.map(|key| KeyToPath { key: key.clone(), path: key.clone(), mode: None }).collect();
+            let all = || {
+                keys.map(|key| KeyToPath { key: key.clone(), path: key.clone(), ..KeyToPath::default() })
+                    .collect()
+            };
             for item in projection.items.clone().unwrap_or_else(all) {
                 let content = &secret.data.as_ref().and_then(|data| data.get(&item.key)).unwrap().0;
                 let path = folder.join(&item.path);
