@@ -52,7 +52,7 @@ spec:
             {{- if has (toString .Values.openshift) (list "true" "false") }}
             - --openshift={{ .Values.openshift }}
             {{- end }}
-            {{- if dig "podMonitor" "enabled" false (.Values.monitoring | default dict) }}
+            {{- if .Values.monitoring.podMonitor.enabled }}
             - --pod-monitor
             {{- end }}
             {{- with .Values.defaults.account }}

@@ -1,5 +1,3 @@
-{{- /* An upgrade with --reuse-values from an older chart has no monitoring block. */ -}}
-{{- if .Values.monitoring }}
 {{- $labels := merge (include "operator.labels" . | fromYaml) .Values.monitoring.labels }}
 {{- if .Values.monitoring.podMonitor.enabled }}
 ---
@@ -71,5 +69,4 @@ metadata:
 data:
   myelin.json: |
     {{- .Files.Get "files/dashboard.json" | nindent 4 }}
-{{- end }}
 {{- end }}

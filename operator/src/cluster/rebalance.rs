@@ -69,8 +69,12 @@ pub fn plan(observed: &Observed<'_>, image: &str) -> Plan {
 #[must_use]
 pub fn status(observed: &Observed<'_>, plan: Option<Plan>) -> RebalanceStatus {
     let Some(plan) = plan else {
-        let old = observed.cluster.status.as_ref().and_then(|status| status.rebalance.clone());
-        return RebalanceStatus { enabled_by_default: true, ..old.unwrap_or_default() };
+        return observed
+            .cluster
+            .status
+            .as_ref()
+            .and_then(|status| status.rebalance.clone())
+            .unwrap_or_default();
     };
     let reports = observed.live.servers.iter().filter_map(|server| {
         let meta = server.meta()?;
@@ -85,7 +89,7 @@ pub fn status(observed: &Observed<'_>, plan: Option<Plan>) -> RebalanceStatus {
         (_, Some(progress)) => describe(progress),
     };
     let pending_moves = progress.and_then(|it| i64::try_from(it.pending_moves).ok());
-    RebalanceStatus { enabled_by_default: true, state: state.to_owned(), message, pending_moves }
+    RebalanceStatus { state: state.to_owned(), message, pending_moves }
 }
 
 fn describe(progress: &RebalanceInfo) -> (&'static str, String) {

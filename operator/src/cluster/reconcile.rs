@@ -29,7 +29,6 @@ use super::workload::{self, network, scratch_volumes, serving};
 use super::{deletion, rebalance, status, tenancy, transitions};
 use crate::context::Context;
 use crate::error::Error;
-use crate::nats::system;
 use crate::objects::identity::Identity;
 use crate::{attempt, events};
 
@@ -187,8 +186,6 @@ async fn inputs(
     *held_back = material.held_back.take();
     let tenancy = tenancy::prepare(context, observed, &material.seeds).await?;
     (material.auth.accounts, material.auth.purgeable) = (tenancy.blocks(), tenancy.purgeable());
-    material.auth.lacks_store_rescue = upgrade::status(&observed.live.servers)
-        .is_some_and(|it| it.supported_version < system::RESCUE_STORE_VERSION);
     material.check_remotes(observed)?;
     Ok((material, tenancy))
 }

@@ -32,8 +32,6 @@ pub const STEP_DOWN: &str = "$JS.API.META.LEADER.STEPDOWN";
 pub const RESCUE: &str = "$JS.API.META.RESCUE";
 /// Gives up the earlier stores of a server, for its unreplicated streams.
 pub const RESCUE_STORE: &str = "$JS.API.SERVER.RESCUE";
-/// The cluster version of the first release that has [`RESCUE_STORE`].
-pub const RESCUE_STORE_VERSION: i32 = 7;
 /// Prefix of the operator's reply subjects.
 pub const INBOX_PREFIX: &str = "_INBOX_MYELIN_OPERATOR";
 

@@ -87,7 +87,7 @@ impl Queue {
         // One fairness key leaves a tenth of the limit to the others.
         let limited =
             running.filter(|_| is_fair).map_or(info.num_ack_pending, |own| own.count as i64 * 10 / 9);
-        // nats-server and the last release do not report the available jobs.
+        // nats-server does not report the available jobs.
         let (undelivered, available) = (
             info.num_pending.saturating_sub(held_back),
             jobs.and_then(|own| Some((own.available?, own.due))),

@@ -104,9 +104,9 @@ async fn the_upgrade_of_an_old_store_is_held_and_then_finalized_on_request() {
     let world = World::with_servers().await;
     world.secret("users", &[("app", "x")]).await;
     for (upgrade, state, version) in [
-        (json!({ "hold": true, "finalizeAfter": "0s" }), "Held", 6),
-        (json!({}), "Pending", 6),
-        (json!({ "finalizeAfter": "0s" }), "Finalized", 7),
+        (json!({ "hold": true, "finalizeAfter": "0s" }), "Held", 7),
+        (json!({}), "Pending", 7),
+        (json!({ "finalizeAfter": "0s" }), "Finalized", 8),
     ] {
         let changes = json!({
             "jetstream": { "upgrade": upgrade }, "allowOverrides": true,
@@ -116,6 +116,6 @@ async fn the_upgrade_of_an_old_store_is_held_and_then_finalized_on_request() {
         let status =
             until(state, async || world.cluster("demo").await.status?.upgrade.filter(|it| it.state == state))
                 .await;
-        assert_eq!((status.cluster_version, status.supported_version), (version, 7));
+        assert_eq!((status.cluster_version, status.supported_version), (version, 8));
     }
 }

@@ -68,8 +68,6 @@ pub fn merge(
     generation: i64,
     now: &Time,
 ) -> Vec<Finding> {
-    // No finding would ever replace this warning of an earlier release.
-    conditions.retain(|it| it.reason != "LegacyDefaults");
     let mut changed = Vec::new();
     for finding in findings {
         let mut message = finding.message.clone();

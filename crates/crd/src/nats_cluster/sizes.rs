@@ -64,7 +64,7 @@ pub fn sizes(
         (Some(asked), None) => Some(asked),
         (None, _) => derived,
     };
-    // Matches the server's own default, which older images lack, and shrinks beside a large memory store.
+    // Matches the server's own default, and shrinks beside a large memory store.
     let working_memory = limit.map(|limit| (limit / 8).min((limit - memory) / 6).min(1 << 30));
     Ok(Sizes { memory, working_memory, file })
 }

@@ -408,9 +408,6 @@ pub struct Unreplicated {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RebalanceStatus {
-    /// Always true. Without it, a rollback of the operator to 0.1.0 would turn rebalancing off.
-    #[serde(default)]
-    pub enabled_by_default: bool,
     /// Balanced, Moving, Waiting, Paused or Disabled.
     #[serde(default)]
     pub state: String,

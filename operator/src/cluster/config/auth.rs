@@ -33,8 +33,6 @@ pub struct Sources {
     pub issuer: Option<String>,
     /// The NATS names of the NatsAccounts whose policy is `Delete`. The operator may purge no others.
     pub purgeable: Vec<String>,
-    /// Whether the servers predate [`system::RESCUE_STORE`], so that its permission would only cause a reload.
-    pub lacks_store_rescue: bool,
 }
 
 /// What the authentication options depend on beside the spec.
@@ -182,8 +180,13 @@ fn system_account(cluster: &NatsCluster, others: &[User], inputs: &Inputs<'_>) -
     let mut requests = vec![SYSTEM_REQUESTS];
     requests.extend(purges.iter().map(String::as_str));
     if inputs.is_replicated {
-        requests.extend([system::EVACUATE, system::REMOVE, system::STEP_DOWN, system::RESCUE]);
-        requests.extend((!inputs.sources.lacks_store_rescue).then_some(system::RESCUE_STORE));
+        requests.extend([
+            system::EVACUATE,
+            system::REMOVE,
+            system::STEP_DOWN,
+            system::RESCUE,
+            system::RESCUE_STORE,
+        ]);
     }
     if cluster.spec.backup.is_some() {
         requests.extend([backup::INFO, backup::CREATE, backup::RESTORE]);

@@ -6,8 +6,8 @@ use crd::annotation;
 use kube::runtime::events::EventType;
 use serde_json::json;
 
+use super::Outcome;
 use super::changes::Change;
-use super::{Outcome, upgrade};
 use crate::cluster::observed::Observed;
 use crate::context::Context;
 use crate::error::Error;
@@ -86,9 +86,7 @@ fn pod_of<'a>(observed: &Observed<'_>, server: &'a str) -> &'a str {
 /// Lets unreplicated streams continue whose PVC was deleted. The meta leader refuses if the missing store has run since
 /// the present PVC was created, because that volume may then only be unmounted.
 pub(super) async fn give_up_deleted_volumes(context: &Context, observed: &Observed<'_>) -> Result<(), Error> {
-    let is_supported = upgrade::status(&observed.live.servers)
-        .is_some_and(|it| it.supported_version >= system::RESCUE_STORE_VERSION);
-    if !is_supported || observed.raft.as_ref().is_none_or(|health| health.meta.leader.is_none()) {
+    if observed.raft.as_ref().is_none_or(|health| health.meta.leader.is_none()) {
         return Ok(());
     }
     for server in &observed.live.servers {

@@ -1,7 +1,6 @@
 //! The safe defaults.
 
 use ::crd::{NatsCluster, NatsUser};
-use kube::api::{Patch, PatchParams};
 use operator::nats::login::Login;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -76,33 +75,6 @@ async fn new_objects_get_the_safe_defaults() {
     merge::<NatsCluster>(&world, "demo", json!({ "spec": routes })).await;
     let stalled = world.until_condition("demo", "Stalled", "True", "InvalidSpec").await;
     assert!(message(&stalled, "Stalled").contains("routes.authSecretRef"));
-}
-
-#[tokio::test]
-async fn the_status_of_an_earlier_operator_widens_no_permission() {
-    let mut world = World::with_servers().await;
-    world.secret("users", &[("app", "x")]).await;
-    world.apply("demo", hub(&json!({}))).await.unwrap();
-    account(&world, "shop", &world, json!({})).await;
-    user(&world, "web", "shop", json!({})).await;
-    until_reason::<NatsUser>(&world, "web", "Ready").await;
-    world.stop_operator().await;
-    let legacy = json!({
-        "type": "SafeDefaults", "status": "False", "reason": "LegacyDefaults", "message": "",
-        "lastTransitionTime": "2026-01-01T00:00:00Z",
-    });
-    let status = json!([{ "op": "add", "path": "/status/conditions/-", "value": legacy }]);
-    let status = Patch::<()>::Json(serde_json::from_value(status).unwrap());
-    world.api::<NatsCluster>().patch_status("demo", &PatchParams::default(), &status).await.unwrap();
-    world.api::<NatsUser>().patch_status("web", &PatchParams::default(), &status).await.unwrap();
-    world.apply("demo", hub(&no_subjects())).await.unwrap();
-    user(&world, "web", "shop", json!({ "permissions": no_subjects() })).await;
-    world.start_operator().await;
-    assert!(!json!(world.until_ready("demo").await.status).to_string().contains("LegacyDefaults"));
-    assert!(!may_publish(&mut Client::connect(&world, &password("app")).await.unwrap()).await);
-    assert!(!may_publish(&mut connect(&world, &world, "web").await).await);
-    Client::leafnode(&world, &login_of(&world, "web-nats").await).await.unwrap_err();
-    assert!(routes_need_a_password(&world).await);
 }
 
 #[tokio::test]

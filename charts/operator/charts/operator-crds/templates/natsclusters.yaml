@@ -5103,10 +5103,6 @@ spec:
                 description: Progress of rebalancing.
                 nullable: true
                 properties:
-                  enabledByDefault:
-                    default: false
-                    description: Always true. Without it, a rollback of the operator to 0.1.0 would turn rebalancing off.
-                    type: boolean
                   message:
                     description: The move in progress, or why there is none.
                     type: string

@@ -62,7 +62,6 @@ fn change_the_operator(cluster: &NatsCluster<'_>, load: &mut StreamLoad<'_>) -> 
         anyhow::Ok((ready_resources(cluster)?, cluster.pods()?, config_hash(cluster)?, bare_data(cluster)?))
     };
     let before = state()?;
-    leave_a_tombstone(cluster)?;
     let mut check = |step| {
         await_reconcile(cluster, step)?;
         load.await_progress()?;
@@ -72,16 +71,14 @@ fn change_the_operator(cluster: &NatsCluster<'_>, load: &mut StreamLoad<'_>) -> 
     };
     helm(cluster.kubernetes, "upgrade", CHARTS, "dev", PREVIOUS_BROKER)?;
     new_cluster_runs_the_old_image(cluster)?;
-    await_retained_tombstone(cluster)?;
     check("upgrade")?;
     roll_back(cluster)?;
-    check("rollback")?;
-    // A rollout would empty their single copy in memory.
-    cluster.kubectl(&["delete", "consumer,stream,keyvalue,objectstore", "bare"]).map(drop)
+    check("rollback")
 }
 
-fn apply_asset(cluster: &NatsCluster<'_>, kind: &str, metadata: Value, mut spec: Value) -> Result<()> {
+fn apply_bare(cluster: &NatsCluster<'_>, kind: &str, mut spec: Value) -> Result<()> {
     spec["clusterRef"] = json!({"name": cluster.name});
+    let metadata = json!({"name": "bare"});
     let object =
         json!({"apiVersion": "jetstream.nats.io/v1beta2", "kind": kind, "metadata": metadata, "spec": spec});
     cluster.kubernetes.apply(cluster.namespace, &object).map(drop)
@@ -95,7 +92,7 @@ fn create_bare_resources(cluster: &NatsCluster<'_>) -> Result<()> {
         ("KeyValue", json!({"bucket": "bare"})),
         ("ObjectStore", json!({"bucket": "bare"})),
     ] {
-        apply_asset(cluster, kind, json!({"name": "bare"}), spec)?;
+        apply_bare(cluster, kind, spec)?;
     }
     ready_resources(cluster)?;
     let mut session = Session::new(cluster)?;
@@ -107,22 +104,6 @@ fn bare_data(cluster: &NatsCluster<'_>) -> Result<Vec<Value>> {
     let mut session = Session::new(cluster)?;
     let summary = |info: Value| json!([info["config"], info["created"], info["state"]["messages"]]);
     BARE.iter().map(|request| session.request(&format!("$JS.API.{request}"), "").map(summary)).collect()
-}
-
-fn leave_a_tombstone(cluster: &NatsCluster<'_>) -> Result<()> {
-    let metadata = json!({"name": "pruned", "labels": {"app.kubernetes.io/managed-by": "Helm"}});
-    apply_asset(cluster, "Stream", metadata, json!({"name": "pruned", "storage": "file", "replicas": 3}))?;
-    ready_resources(cluster)?;
-    cluster.kubectl(&["delete", "stream", "pruned"])?;
-    cluster.kubectl(&["get", "stream", "pruned.deleted"]).map(drop)
-}
-
-fn await_retained_tombstone(cluster: &NatsCluster<'_>) -> Result<()> {
-    wait::until("the cluster names the stream of the tombstone", READY_LIMIT, || {
-        let retained = cluster.object()?["status"]["retained"].take();
-        ensure!(retained[0]["command"] == "nats stream rm pruned", "{retained}");
-        cluster.try_kubectl(&["get", "stream", "pruned.deleted"])?.failure().map(drop)
-    })
 }
 
 fn change_the_broker_too(cluster: &NatsCluster<'_>, load: &mut StreamLoad<'_>) -> Result<()> {
@@ -145,7 +126,7 @@ fn change_the_broker_too(cluster: &NatsCluster<'_>, load: &mut StreamLoad<'_>) -
     await_rollout(BROKER_IMAGE)?;
     wait::until("the upgrade waits for its finalization", READY_LIMIT, || {
         let upgrade = cluster.object()?["status"]["upgrade"].take();
-        ensure!(upgrade["state"] == "Pending" && upgrade["clusterVersion"] == 6, "{upgrade}");
+        ensure!(upgrade["state"] == "Pending" && upgrade["clusterVersion"] == 7, "{upgrade}");
         Ok(())
     })?;
     roll_back(cluster)?;
@@ -192,10 +173,7 @@ fn remove_operator(kubernetes: &Kubernetes) -> Result<()> {
 
 fn helm(kubernetes: &Kubernetes, verb: &str, charts: &str, tag: &str, broker: &str) -> Result<()> {
     let chart = format!("{charts}/operator");
-    // A tombstone of the last release has to outlast the upgrade.
-    let window = if tag == "previous" { ",renameWindow=1h" } else { "" };
-    let values =
-        format!("--set=image.tag={tag},defaults.natsImage={broker},extraArgs={{--bcrypt-cost=4}}{window}");
+    let values = format!("--set=image.tag={tag},defaults.natsImage={broker},extraArgs={{--bcrypt-cost=4}}");
     kubernetes
         .helm(&[verb, "myelin", &chart, &values, "--namespace", OPERATOR_NAMESPACE, "--wait"])?
         .success()?;
@@ -252,7 +230,7 @@ fn new_cluster_runs_the_old_image(beside: &NatsCluster<'_>) -> Result<()> {
     cluster.kubernetes.apply(cluster.namespace, &object)?;
     cluster.await_ready(3, READY_LIMIT)?;
     let upgrade = cluster.object()?["status"]["upgrade"].take();
-    ensure!(upgrade["state"] == "Finalized" && upgrade["clusterVersion"] == 6, "{upgrade}");
+    ensure!(upgrade["state"] == "Finalized" && upgrade["clusterVersion"] == 7, "{upgrade}");
     cluster
         .kubectl(&["delete", "natscluster", cluster.name, "--cascade=foreground", "--timeout=240s"])
         .map(drop)
