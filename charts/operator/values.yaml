@@ -62,7 +62,7 @@ admission:
 
 defaults:
   # Server image for NatsClusters that do not set one.
-  natsImage: myelin/broker:0.1.0
+  natsImage: myelin/broker:0.3.0
   # Account, as namespace/name, for resources without connection settings. It must allow their namespace.
   account: ""
   # Deletion policy for streams, consumers and buckets that do not set one: Retain keeps the data of a

@@ -217,6 +217,12 @@ mod tests {
     }
 
     #[test]
+    fn the_version_is_that_of_myelin() {
+        let Err(text) = read("--version") else { panic!("--version was taken for a command") };
+        assert_eq!(text.to_string().trim_end(), concat!("myelin-operator ", env!("CARGO_PKG_VERSION")));
+    }
+
+    #[test]
     fn options_come_in_both_forms() {
         let Ok(Command::Run(settings)) =
             read("--watch-namespaces=a,b --nats-image r/x:1 --leader-elect --metrics-addr 127.0.0.1:1")

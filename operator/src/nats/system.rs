@@ -40,7 +40,7 @@ pub const INBOX_PREFIX: &str = "_INBOX_MYELIN_OPERATOR";
 pub struct Report {
     /// Identity of the process; a new one at every start.
     pub server_id: String,
-    /// Version of the server.
+    /// Myelin's version, or that of a server which is not Myelin.
     pub version: String,
     /// Hash of the configuration that the process runs; `None` when it carries none.
     pub config_hash: Option<String>,
@@ -387,7 +387,8 @@ async fn report(connection: &mut Connection) -> Result<Report, Error> {
     Ok(Report {
         jetstream,
         server_id: varz.server_id,
-        version: varz.version,
+        // `version` is the nats-server release that Myelin is compatible with.
+        version: varz.go.strip_prefix("myelin-").map_or(varz.version, str::to_owned),
         config_hash: varz.metadata.get(CONFIG_HASH).cloned(),
         connections: varz.connections,
         routes: varz.routes,

@@ -64,6 +64,22 @@ fn rules(objects: &[Value]) -> Vec<((&str, &str), Vec<Value>)> {
 }
 
 #[test]
+fn the_charts_and_their_images_have_the_version_of_the_programs() {
+    let version = env!("CARGO_PKG_VERSION");
+    for chart in ["operator", "operator-crds"] {
+        let text = std::fs::read_to_string(repository(&format!("charts/{chart}/Chart.yaml"))).unwrap();
+        let metadata: Value = serde_yaml::from_str(&text).unwrap();
+        assert_eq!(metadata["version"], version, "{chart}");
+        assert_eq!(metadata["appVersion"], version, "{chart}");
+    }
+    let deployment = rendered("deployment", json!({})).unwrap().remove(0);
+    let container = &deployment["spec"]["template"]["spec"]["containers"][0];
+    assert_eq!(container["image"], format!("myelin/operator:{version}"));
+    let broker = json!(format!("--nats-image=myelin/broker:{version}"));
+    assert!(container["args"].as_array().unwrap().contains(&broker), "{container}");
+}
+
+#[test]
 fn kinds_that_the_values_name_may_be_scaled_and_nothing_else() {
     let targets = json!([
         { "group": "argoproj.io", "resource": "rollouts" },

@@ -56,7 +56,7 @@ async fn a_cluster_becomes_ready_reloads_a_user_rolls_and_goes() {
         status.config.as_ref().unwrap().applied_hash.as_ref(),
         Some(&status.config.as_ref().unwrap().hash)
     );
-    assert!(!status.version.current.is_empty());
+    assert_eq!(status.version.current, env!("CARGO_PKG_VERSION"));
     assert_eq!(cluster.finalizers(), [CLUSTER_FINALIZER]);
     log_in(&world, "demo-1", "app", "first").await.unwrap();
     assert!(matches!(log_in(&world, "demo-1", "app", "wrong").await, Err(Error::Unauthorized(_))));

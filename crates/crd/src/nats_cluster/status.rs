@@ -40,7 +40,7 @@ pub struct NatsClusterStatus {
     /// NATS cluster name.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cluster_name: String,
-    /// Running server versions.
+    /// Running versions of Myelin.
     #[serde(default)]
     pub version: Versions,
     /// Desired and running images.
@@ -112,7 +112,7 @@ pub struct NatsClusterStatus {
     pub last_handled_reconcile_at: Option<String>,
 }
 
-/// Running server versions.
+/// Running versions of Myelin.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Versions {
@@ -211,7 +211,7 @@ pub struct Server {
     /// Server id. Changes at every restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_id: Option<String>,
-    /// Server version.
+    /// The server's version of Myelin.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
     /// Whether the pod is ready.

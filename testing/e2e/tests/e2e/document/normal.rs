@@ -38,6 +38,9 @@ fn word(word: &str) -> String {
     if is_duration(core) || [DATE, CLOCK, TIME].iter().any(|shape| fits(core, shape)) {
         return word.replacen(core, "<time>", 1);
     }
+    if core.split('.').count() == 3 && core.split('.').all(|number| number.parse::<u32>().is_ok()) {
+        return word.replacen(core, "<version>", 1);
+    }
     let id = |part: &str| fits(part.strip_prefix("pvc-").unwrap_or(part), UID);
     let without_ids: Vec<&str> = word.split('/').map(|part| if id(part) { "<uid>" } else { part }).collect();
     let word = without_ids.join("/");

@@ -39,7 +39,7 @@ fn check_columns(cluster: &NatsCluster<'_>) -> Result<()> {
         "{table}"
     );
     let varz = cluster.monitoring(0, "varz")?;
-    let version = varz["version"].as_str().context("varz without a version")?;
+    let version = env!("CARGO_PKG_VERSION");
     let config = varz["metadata"]["k8s-config-hash"].as_str().context("varz without the hash")?;
     ensure!(row.len() == expected.len() + 1 && row[10].starts_with("demo-"), "{table}");
     ensure!(row[..6] == ["demo", "True", "3", "3", version, "Idle"], "{table}");

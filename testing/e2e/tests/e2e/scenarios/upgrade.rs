@@ -125,8 +125,10 @@ fn change_the_broker_too(cluster: &NatsCluster<'_>, load: &mut StreamLoad<'_>) -
     helm(cluster.kubernetes, "upgrade", CHARTS, "dev", BROKER_IMAGE)?;
     await_rollout(BROKER_IMAGE)?;
     wait::until("the upgrade waits for its finalization", READY_LIMIT, || {
-        let upgrade = cluster.object()?["status"]["upgrade"].take();
+        let status = cluster.object()?["status"].take();
+        let (upgrade, version) = (&status["upgrade"], &status["version"]);
         ensure!(upgrade["state"] == "Pending" && upgrade["clusterVersion"] == 7, "{upgrade}");
+        ensure!(version["current"] == env!("CARGO_PKG_VERSION"), "{version}");
         Ok(())
     })?;
     roll_back(cluster)?;
