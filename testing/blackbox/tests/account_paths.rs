@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use base64::Engine;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use testkit::jetstream::{JetStream, ack_subject, headers};
 use testkit::{Builder, Client, Network, Server, Site, Target, eventually};
@@ -263,8 +265,9 @@ impl<'a> Sender<'a> {
     /// Stores bytes that do not compress, in a file stream.
     async fn fill_for_backup(js: &mut JetStream, name: &str, (count, size): (usize, usize)) {
         js.stream(json!({"name": name})).await;
+        let mut noise = StdRng::seed_from_u64(1);
         for _ in 0..count {
-            let bytes: Vec<u8> = (0..size.div_ceil(64) * 48).map(|_| rand::random()).collect();
+            let bytes: Vec<u8> = (0..size.div_ceil(64) * 48).map(|_| noise.random::<u8>()).collect();
             js.publish(name, &base64::prelude::BASE64_STANDARD.encode(bytes)).await;
         }
     }

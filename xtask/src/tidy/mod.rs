@@ -96,6 +96,7 @@ fn check(files: &Files, packages: &[walls::Package], ratchet: &sizes::Ratchet) -
     for (path, text) in files {
         findings.extend(shape::check_module_doc(path, text));
         findings.extend(shape::check_sleep_in_tests(path, text));
+        findings.extend(shape::check_seeds_in_tests(path, text));
         findings.extend(words::check_place_words(path, text));
         findings.extend(words::check_domain_words(path, text));
     }
@@ -180,6 +181,7 @@ mod tests {
         let texts = [
             ("crates/a/src/lib.rs", "fn a() {}\n"),
             ("crates/a/tests/a.rs", "//! A.\nfn a() { sleep(1) }\n"),
+            ("crates/a/tests/b.rs", concat!("//! B.\nfn b() { rand::", "random() }\n")),
             ("crates/a/src/b.rs", "//! Of leaf nodes.\n"),
             ("crates/a/src/c.rs", concat!("//! In /wo", "rk/x.\n")),
             ("clippy.toml", "a = 1\n"),
@@ -204,6 +206,7 @@ mod tests {
             "crates/a/src/lib.rs",
             "crates/a/src/long.rs",
             "crates/a/tests/a.rs:2",
+            "crates/a/tests/b.rs:2",
             "crates/clippy.toml",
         ] {
             assert!(places.iter().any(|found| found == place), "{place} is not in {places:?}");

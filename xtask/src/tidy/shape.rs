@@ -1,4 +1,5 @@
-//! Shape of single files: module docs, lints, no sleeping in tests, and one common part of the two clippy files.
+//! Shape of single files: module docs, lints, no sleeping or unseeded randomness in tests, and one
+//! common part of the two clippy files.
 
 use super::{Files, Finding};
 
@@ -16,6 +17,19 @@ pub(crate) fn check_module_doc(path: &str, text: &str) -> Option<Finding> {
 
 /// A test waits for a condition, never for a time.
 pub(crate) fn check_sleep_in_tests(path: &str, text: &str) -> Vec<Finding> {
+    let advice = "a test sleeps: wait for a condition, or for the absence of an event with a deadline";
+    refuse_in_tests(path, text, &[SLEEP_CALL], advice)
+}
+
+/// A test has the same inputs in each run of a commit.
+pub(crate) fn check_seeds_in_tests(path: &str, text: &str) -> Vec<Finding> {
+    let advice = "a test uses unseeded randomness: seed a generator with a constant or `commit_seed()`, \
+                  or take names from `testkit::unique()`";
+    refuse_in_tests(path, text, &UNSEEDED, advice)
+}
+
+/// Reports each line of test code that contains one of the patterns.
+fn refuse_in_tests(path: &str, text: &str, patterns: &[&str], advice: &str) -> Vec<Finding> {
     if !path.ends_with(".rs") {
         return Vec::new();
     }
@@ -26,9 +40,8 @@ pub(crate) fn check_sleep_in_tests(path: &str, text: &str) -> Vec<Finding> {
         // Inline tests stand at the end of a file, so what follows the attribute is theirs.
         in_tests |= line.starts_with("#[cfg(test)]");
         let code = line.split("//").next().unwrap_or_default();
-        if in_tests && code.contains(SLEEP_CALL) {
-            let text = "a test sleeps: wait for a condition, or for the absence of an event with a deadline";
-            findings.push(Finding::error(format!("{path}:{}", index + 1), text));
+        if in_tests && patterns.iter().any(|pattern| code.contains(*pattern)) {
+            findings.push(Finding::error(format!("{path}:{}", index + 1), advice));
         }
     }
     findings
@@ -36,6 +49,9 @@ pub(crate) fn check_sleep_in_tests(path: &str, text: &str) -> Vec<Finding> {
 
 /// The call as it is written, in two pieces so that this file does not contain it.
 const SLEEP_CALL: &str = concat!("sl", "eep(");
+
+/// Sources of randomness that the operating system seeds.
+const UNSEEDED: [&str; 6] = ["rand::random", "rand::rng(", "rand::fill", "make_rng", "SysRng", "RandomState"];
 
 /// Every package takes the lints of the workspace.
 pub(crate) fn check_lints(path: &str, text: &str) -> Option<Finding> {
@@ -77,6 +93,18 @@ mod tests {
         assert_eq!(check_sleep_in_tests("a/src/a.rs", &call), []);
         assert_eq!(check_sleep_in_tests("a/src/a.rs", &format!("#[cfg(test)]\n{call}")).len(), 1);
         assert_eq!(check_sleep_in_tests("a/tests/a.rs", &format!("// no {SLEEP_CALL})\n")), []);
+    }
+
+    #[test]
+    fn unseeded_randomness_is_refused_in_tests_only() {
+        for source in UNSEEDED {
+            let code = format!("//! Doc.\nlet seed = {source};\n");
+            assert_eq!(check_seeds_in_tests("a/tests/it/a.rs", &code).len(), 1, "{source}");
+            assert_eq!(check_seeds_in_tests("a/src/a.rs", &format!("#[cfg(test)]\n{code}")).len(), 1);
+            assert_eq!(check_seeds_in_tests("a/src/a.rs", &code), []);
+        }
+        let seeded = "use rand::rngs::StdRng;\nlet number = StdRng::seed_from_u64(1).random();\n";
+        assert_eq!(check_seeds_in_tests("a/tests/it/a.rs", seeded), []);
     }
 
     #[test]

@@ -128,10 +128,16 @@ fn trie_agrees_with_brute_force_on_fixed_seeds() {
     }
 }
 
+/// The seed that the test script derives from the commit's hash, or a fixed one.
+fn commit_seed() -> u64 {
+    let Ok(text) = std::env::var("MYELIN_COMMIT_SEED") else { return 4711 };
+    text.parse().unwrap_or_else(|error| panic!("MYELIN_COMMIT_SEED={text}: {error}"))
+}
+
 #[test]
-fn trie_agrees_with_brute_force_on_a_fresh_seed() {
-    let seed = rand::random();
-    println!("seed {seed}");
+fn trie_agrees_with_brute_force_on_the_seed_of_the_commit() {
+    let seed = commit_seed();
+    println!("MYELIN_COMMIT_SEED={seed}");
     run(seed);
 }
 

@@ -1,5 +1,7 @@
 //! `myelin backup create` and `restore`.
 
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use testkit::jetstream_cluster::JetStreamCluster;
 
 use super::*;
@@ -65,7 +67,8 @@ async fn a_purged_work_queue_key_value_bucket_and_object_store_return_with_their
     let (mut js, streams) = (JetStream::connect(&server).await, ["jobs", "KV_settings", "OBJ_files"]);
     js.stream(json!({"name": "jobs", "retention": "workqueue"})).await;
     fill(&mut js, "jobs", 10).await;
-    let file: Vec<u8> = (0..300_000).map(|_| rand::random()).collect();
+    let mut noise = StdRng::seed_from_u64(1);
+    let file: Vec<u8> = (0..300_000).map(|_| noise.random::<u8>()).collect();
     std::fs::write(server.dir().join("report"), &file).unwrap();
     for line in ["kv add settings --history 5", "kv put settings color red", "kv put settings color blue"] {
         cli.run(line).await;

@@ -84,9 +84,9 @@ async fn random_operations_give_the_same_answers() {
 }
 
 #[tokio::test]
-async fn fresh_random_operations_give_the_same_answers() {
-    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
+async fn random_operations_give_the_same_answers_on_the_seeds_of_the_commit() {
+    let seed = testkit::commit_seed();
     for round in 0..4 {
-        compare(now.as_secs().wrapping_mul(1000) + round).await;
+        compare(seed.wrapping_add(round)).await;
     }
 }

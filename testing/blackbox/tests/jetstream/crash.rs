@@ -23,8 +23,7 @@ async fn rounds(rounds: u32) {
     let mut server = Builder::new(&target()).config(CONFIG).start().await;
     let mut js = JetStream::connect(&server).await;
     let load = Load::create(&mut js).await;
-    let mut random = rand::random::<u64>();
-    eprintln!("seed {random}");
+    let mut random = testkit::commit_seed();
     let (started, mut confirmed) = (Instant::now(), 0);
     for round in 0..rounds {
         let clients = load.start(&server, round).await;

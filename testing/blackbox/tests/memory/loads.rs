@@ -90,7 +90,7 @@ pub(super) async fn consumer(wire: &mut Wire, stream: &str, name: &str, mut conf
 }
 
 pub(super) fn unique() -> String {
-    format!("{:x}", rand::random::<u64>())
+    format!("{:x}", testkit::unique())
 }
 
 /// Publishes messages of subject, headers and payload, and then waits for all answers. Returns the first refusal.

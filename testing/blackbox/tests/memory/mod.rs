@@ -7,6 +7,8 @@ mod overload;
 mod shapes;
 mod soak;
 
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use testkit::jetstream::JetStream;
 use testkit::jetstream_cluster::{JetStreamCluster, recovers};
@@ -272,7 +274,8 @@ async fn gets_that_wait_in_many_streams_share_one_limit() {
 async fn a_restore_that_fills_the_queues_is_told_to_wait_for_each_answer() {
     let server = start("16MiB", "").await;
     let mut js = tenant(&server, "a").await;
-    js.publish("s.a", &String::from_iter((0..8000).map(|_| rand::random::<u64>().to_string()))).await;
+    let mut noise = StdRng::seed_from_u64(1);
+    js.publish("s.a", &String::from_iter((0..8000).map(|_| noise.random::<u64>().to_string()))).await;
     let copy = snapshot::take(&mut js, "S", json!({})).await;
     js.ok("STREAM.DELETE.S", Value::Null).await;
     let (subject, inbox) = (snapshot::offer(&mut js, "S", &copy).await, js.new_inbox());

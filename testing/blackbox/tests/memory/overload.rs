@@ -47,7 +47,7 @@ impl Modest {
         let mut ticks = interval(SECOND / 10);
         loop {
             ticks.tick().await;
-            let id = rand::random::<u64>();
+            let id = testkit::unique();
             let headers = format!("NATS/1.0\r\nNats-Msg-Id: {id}\r\n\r\n");
             let ack = wire.request(&format!("JOBS.{id}"), &headers, &"x".repeat(1000)).await?;
             if ack["error"].is_object() && ack["error"]["err_code"] != 10008 {
@@ -67,7 +67,7 @@ async fn restore(tenant: Tenant, streams: &[(&str, String)]) -> io::Result<()> {
     let mut system: Wire = tenant.connect().await?;
     let mut polls = interval(SECOND);
     for (user, name) in streams {
-        let id = format!("Restored{}", rand::random::<u32>());
+        let id = format!("Restored{}", testkit::unique());
         let request =
             json!({"id": id, "streams": [{"account": user.to_uppercase(), "name": name, "as": id}]});
         while matches!(

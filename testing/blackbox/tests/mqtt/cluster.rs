@@ -205,7 +205,7 @@ async fn a_full_store_admits_the_clients_that_need_no_new_record() {
         }
     }
     recovers("a new persistent session is refused", async || {
-        let code = Connect::persistent(&format!("new {}", rand::random::<u64>())).code(&cluster[1]).await;
+        let code = Connect::persistent(&format!("new {}", testkit::unique())).code(&cluster[1]).await;
         if code == Some(3) { Ok(()) } else { Err(format!("return code {code:?}")) }
     })
     .await;

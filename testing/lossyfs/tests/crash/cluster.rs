@@ -14,7 +14,7 @@ const ROUNDS: u64 = 3;
 
 /// After each outage a different majority restarts first and has to hold every acknowledged write.
 pub(crate) fn nothing_acknowledged_is_lost() {
-    let seed = number(SEED_VARIABLE).unwrap_or_else(rand::random);
+    let seed = number(SEED_VARIABLE).unwrap_or_else(testkit::commit_seed);
     eprintln!("{SEED_VARIABLE}={seed}");
     let target = Target::from_env();
     let disks = [(); 3].map(|()| Mounted::new(CAPACITY).unwrap());

@@ -180,7 +180,7 @@ pub(crate) fn number(variable: &str) -> Option<u64> {
 }
 
 fn run(plan: &Plan) {
-    let seed = number(SEED_VARIABLE).unwrap_or_else(rand::random);
+    let seed = number(SEED_VARIABLE).unwrap_or_else(testkit::commit_seed);
     eprintln!("{SEED_VARIABLE}={seed}");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(rounds(plan, seed));

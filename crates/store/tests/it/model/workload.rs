@@ -1,7 +1,5 @@
 //! Random changes of a store, each made in the model too.
 
-use std::hash::{BuildHasher, Hasher, RandomState};
-
 use store::Timestamp;
 use store::stream::{Append, CheckpointJob, Expiry, Filter, Recovered, Removed, StreamStore};
 
@@ -23,11 +21,16 @@ pub(crate) struct Kind<'a> {
     pub(crate) durable: bool,
 }
 
-/// Runs a workload of so many steps for each fixed seed and for one that nobody has seen. `kind` gets the
+/// The seed that the test script derives from the commit's hash, or a fixed one.
+fn commit_seed() -> u64 {
+    let Ok(text) = std::env::var("MYELIN_COMMIT_SEED") else { return 4711 };
+    text.parse().unwrap_or_else(|error| panic!("MYELIN_COMMIT_SEED={text}: {error}"))
+}
+
+/// Runs a workload of so many steps for each fixed seed and for that of the commit. `kind` gets the
 /// seed, and runs what it is given.
 pub(crate) fn run(steps: u64, with_kind: impl Fn(u64, &mut dyn FnMut(Kind<'_>))) {
-    let fresh = RandomState::new().build_hasher().finish();
-    for seed in (0..SEEDS).chain([fresh]) {
+    for seed in (0..SEEDS).chain([commit_seed()]) {
         println!("seed {seed}");
         with_kind(seed, &mut |kind| Workload::new(kind, seed).run(steps));
     }
@@ -36,8 +39,7 @@ pub(crate) fn run(steps: u64, with_kind: impl Fn(u64, &mut dyn FnMut(Kind<'_>)))
 /// Runs a workload on a stream large enough for query plans, with a few filters that are used repeatedly so
 /// that their cached plans meet removals, appends and compaction.
 pub(crate) fn run_large(with_kind: impl Fn(u64, &mut dyn FnMut(Kind<'_>))) {
-    let fresh = RandomState::new().build_hasher().finish();
-    for seed in (0..4).chain([fresh]) {
+    for seed in (0..4).chain([commit_seed()]) {
         println!("seed {seed}");
         with_kind(seed, &mut |kind| Workload::new(kind, seed).run_large());
     }
