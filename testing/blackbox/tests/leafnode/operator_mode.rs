@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use testkit::jwt::{Key, Operator, User, merged, now};
-use testkit::{Builder, Client, Network, Server, Site};
+use testkit::{Builder, Client, Network, Server, Site, before_expiry};
 
 use super::{VIOLATION, assert_joined, await_leaves, expect_end, hub, pairs, remote, spoke_config};
 use crate::target;
@@ -59,11 +59,10 @@ async fn claims_limit_expire_and_revoke_leafnodes() {
     let hub = hub(&target(), &trust, "", "").await;
     let client_only = account.issue_user(json!({"nats": {"allowed_connection_types": ["STANDARD"]}}));
     expect_end(&mut attempt(&hub, &client_only).await, VIOLATION).await;
-    let brief = account.issue_user(json!({"exp": now() + 3}));
-    let lines = attempt(&hub, &brief).await.read_to_end().await;
-    // On a loaded machine, the JWT may expire before the login.
-    let last = lines.last().unwrap().line();
-    assert!(last.contains("User Authentication Expired") || last.contains(VIOLATION), "{last}");
+    let mut brief =
+        before_expiry(async |exp| admitted(&hub, &account.issue_user(json!({"exp": exp}))).await).await;
+    let last = brief.read_to_end().await.pop().unwrap().line();
+    assert!(last.contains("User Authentication Expired"), "{last}");
 
     let [revoked, kept, newest] = [(); 3].map(|()| account.issue_user(json!({"iat": now() - 100})));
     let (mut first, mut second) = (admitted(&hub, &revoked).await, admitted(&hub, &kept).await);
@@ -79,7 +78,7 @@ async fn claims_limit_expire_and_revoke_leafnodes() {
     }
     expect_end(&mut attempt(&hub, &newest).await, FULL).await;
 
-    update(&hub, &operator, &account, json!({"exp": now() + 2})).await;
+    before_expiry(async |exp| update(&hub, &operator, &account, json!({"exp": exp})).await).await;
     expect_end(&mut second, "Account Authentication Expired").await;
 }
 

@@ -4,7 +4,7 @@ use nkeys::XKey;
 use serde_json::{Value, json};
 use testkit::certs::{self, Authority, Names};
 use testkit::jwt::{Key, merged, now};
-use testkit::{Builder, Client, Cluster, Member, Server};
+use testkit::{Builder, Client, Cluster, Member, Server, before_expiry};
 
 use super::service::{Request, SUBJECT, Service};
 use super::{
@@ -239,7 +239,10 @@ async fn the_service_sees_the_client_certificate() {
 #[tokio::test]
 async fn the_connection_ends_when_the_issued_user_expires() {
     let (server, mut service, issuer) = start("10", "").await;
-    let mut client = service.admit(&server, &ann(), &issuer, json!({"aud": "APP", "exp": now() + 5})).await;
+    let mut client = before_expiry(async |exp| {
+        service.admit(&server, &ann(), &issuer, json!({"aud": "APP", "exp": exp})).await
+    })
+    .await;
     expect_end(&mut client, "User Authentication Expired").await;
 }
 

@@ -1,6 +1,7 @@
 //! Operator mode: the chain of trust, and each claim of a user JWT.
 
 use serde_json::{Value, json};
+use testkit::before_expiry;
 use testkit::jwt::{Key, Operator, User, now};
 
 use super::{
@@ -139,15 +140,19 @@ async fn source_networks_times_and_connection_types_restrict_a_login() {
 #[tokio::test]
 async fn a_connection_ends_with_its_jwt_or_its_period() {
     let tenant = Tenant::start(json!({})).await;
-    let end = now() + 5;
-    let (mut by_expiry, mut by_period, mut renewed) = tokio::join!(
-        tenant.connect(json!({"exp": end})),
-        tenant.connect(period(end - 600, end)),
-        tenant.connect(json!({"exp": end - 1})),
-    );
-    let fields = tenant.account.issue_user(json!({})).fields(&renewed);
-    send_connect(&mut renewed, fields).await;
-    renewed.expect("PONG\r\n").await;
+    let (end, mut by_expiry, mut by_period, mut renewed) = before_expiry(async |first_end| {
+        let end = first_end + 1;
+        let (by_expiry, by_period, mut renewed) = tokio::join!(
+            tenant.connect(json!({"exp": end})),
+            tenant.connect(period(end - 600, end)),
+            tenant.connect(json!({"exp": first_end})),
+        );
+        let fields = tenant.account.issue_user(json!({})).fields(&renewed);
+        send_connect(&mut renewed, fields).await;
+        renewed.expect("PONG\r\n").await;
+        (end, by_expiry, by_period, renewed)
+    })
+    .await;
 
     // A client that keeps sending expires too.
     let mut errors = Vec::new();

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 use testkit::certs::Authority;
 use testkit::jetstream::JetStream;
 use testkit::jetstream_cluster::{CONFIG, JetStreamCluster};
-use testkit::jwt::{Key, Operator, now};
-use testkit::{Builder, Client, Network, Server, Site, Target};
+use testkit::jwt::{Key, Operator};
+use testkit::{Builder, Client, Network, Server, Site, Target, before_expiry};
 
 use crate::{monitored, target};
 
@@ -92,14 +92,18 @@ async fn replication_traffic_is_listed_beside_the_routes() {
 #[tokio::test]
 async fn an_account_has_the_name_of_its_jwt_and_is_unavailable_once_that_expires() {
     let (operator, key) = (Operator::default(), Key::account());
-    let claims = json!({"name": "APP", "exp": now() + 8, "nats": {"limits": {"disk_storage": -1}}});
-    let config = operator.memory_config(&[&operator.account(&key, claims)]);
-    let server = monitored(&format!("{CONFIG}{config}")).await;
-    let mut js = JetStream::over(key.issue_user(json!({})).connect(&server).await).await;
-    js.stream(json!({"name": "S"})).await;
-    let jsz = server.get_json("/jsz?accounts=1").await;
-    let account = &jsz["account_details"][0];
-    assert_eq!(json!([account["name"], account["id"]]), json!(["APP", key.public()]));
+    let (config, server, _js) = before_expiry(async |exp| {
+        let claims = json!({"name": "APP", "exp": exp, "nats": {"limits": {"disk_storage": -1}}});
+        let config = operator.memory_config(&[&operator.account(&key, claims)]);
+        let server = monitored(&format!("{CONFIG}{config}")).await;
+        let mut js = JetStream::over(key.issue_user(json!({})).connect(&server).await).await;
+        js.stream(json!({"name": "S"})).await;
+        let jsz = server.get_json("/jsz?accounts=1").await;
+        let account = &jsz["account_details"][0];
+        assert_eq!(json!([account["name"], account["id"]]), json!(["APP", key.public()]));
+        (config, server, js)
+    })
+    .await;
     let varz = server.get_json("/varz").await;
     assert!(config.contains(varz["trusted_operators_jwt"][0].as_str().unwrap()));
     assert_eq!(varz["trusted_operators_claim"][0]["sub"], operator.key.public());

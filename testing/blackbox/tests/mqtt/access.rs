@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use testkit::certs::{self, Authority, Names};
-use testkit::jwt::{Key, Operator, now, payload};
+use testkit::jwt::{Key, Operator, payload};
 use testkit::websocket::{BINARY, WebSocket, frame, request};
-use testkit::{Builder, Client, Server};
+use testkit::{Builder, Client, Server, before_expiry};
 
 use super::client::{Connect, Mqtt, QOS_1, QOS_2, RETAIN, field, packet, publish};
 use super::{config, myelin, server};
@@ -113,10 +113,13 @@ async fn a_bearer_jwt_is_the_password_and_stays_secret() {
     assert!(!server.get("/connz?auth=1&state=all").await.json().to_string().contains(signature));
     assert!(!server.log().contains(signature));
 
-    let expiring = account.issue_user(json!({"exp": now() + 3, "nats": {"bearer_token": true}}));
-    let mut client = Mqtt::dial(server.mqtt_addr()).await;
-    // A loaded machine may reach the expiry first.
-    assert!(matches!(client.connect(Connect::user("any", &expiring.jwt)).await, Some(0 | 5)));
+    let mut client = before_expiry(async |exp| {
+        let expiring = account.issue_user(json!({"exp": exp, "nats": {"bearer_token": true}}));
+        let mut client = Mqtt::dial(server.mqtt_addr()).await;
+        assert_eq!(client.connect(Connect::user("any", &expiring.jwt)).await, Some(0));
+        client
+    })
+    .await;
     client.expect_closed().await;
 }
 

@@ -1,6 +1,7 @@
 //! Staples of the server's own certificates.
 
-use testkit::{Builder, Server, eventually};
+use testkit::jwt::now;
+use testkit::{Builder, Server, before_expiry, eventually};
 
 use super::authority::{Authority, MUST_STAPLE, RESPONDER, Service};
 use super::stapled;
@@ -20,6 +21,11 @@ async fn status(server: &Server) -> String {
 
 async fn await_status(server: &Server, expected: &str) {
     eventually(expected, async || (status(server).await == expected).then_some(())).await;
+}
+
+/// Makes the responder's answers last until that time, in Unix seconds, or a little longer.
+fn expire_responses_at(authority: &Authority, expires: u64) {
+    authority.state().lifetime = Some(expires.saturating_sub(now()).cast_signed());
 }
 
 async fn start_error(builder: Builder) -> String {
@@ -104,9 +110,13 @@ async fn a_start_needs_an_authentic_current_response_that_the_mode_allows() {
 async fn a_refresh_staples_a_revocation_or_stops_the_server() {
     let authority = Authority::start().await;
     authority.issue("server", &[RESPONDER, MUST_STAPLE]);
-    authority.state().lifetime = Some(6);
-    let auto = builder(&authority, "server", "ocsp: true").start().await;
-    let mut always = builder(&authority, "server", "ocsp { mode: always }").start().await;
+    let (auto, mut always) = before_expiry(async |expires| {
+        expire_responses_at(&authority, expires);
+        let auto = builder(&authority, "server", "ocsp: true").start().await;
+        let always = builder(&authority, "server", "ocsp { mode: always }").start().await;
+        (auto, always)
+    })
+    .await;
     authority.state().lifetime = None;
     authority.state().revoked.push("server");
     await_status(&auto, "revoked").await;
@@ -118,8 +128,11 @@ async fn a_refresh_staples_a_revocation_or_stops_the_server() {
 async fn an_expired_staple_fails_handshakes_until_the_responder_returns() {
     let authority = Authority::start().await;
     authority.issue("server", &[RESPONDER, MUST_STAPLE]);
-    authority.state().lifetime = Some(5);
-    let server = builder(&authority, "server", "ocsp: true").start().await;
+    let server = before_expiry(async |expires| {
+        expire_responses_at(&authority, expires);
+        builder(&authority, "server", "ocsp: true").start().await
+    })
+    .await;
     authority.state().service = Service::Down;
     await_status(&server, "no handshake").await;
     authority.state().lifetime = None;

@@ -1,7 +1,7 @@
 //! Which tokens log in, as which user, and for how long.
 
 use serde_json::json;
-use testkit::Client;
+use testkit::{Client, before_expiry};
 
 use super::issuer::{Issuer, Key, now};
 use super::{await_login, builder, config, login, started};
@@ -97,8 +97,10 @@ async fn a_connection_ends_when_its_token_expires() {
     let key = Key::new("a");
     let issuer = Issuer::start(&key, None).await;
     let server = started(builder(&config(&issuer.url, "clock_skew: 0"))).await;
-    let short = async || login(&server, &key.token(&issuer.url, &json!({"exp": now() + 3}))).await;
-    let mut client = testkit::eventually("a short-lived token is accepted", short).await;
+    let mut client = before_expiry(async |exp| {
+        login(&server, &key.token(&issuer.url, &json!({"exp": exp}))).await.expect("the token is accepted")
+    })
+    .await;
     client.expect_fatal("User Authentication Expired").await;
 }
 

@@ -2,9 +2,9 @@
 
 use serde_json::json;
 use testkit::jwt::{Key, Operator, now};
-use testkit::{Client, eventually};
+use testkit::{Client, before_expiry, eventually};
 
-use super::{EXPIRED, Issuer, connect, detail, is_admitted, requester, soon};
+use super::{EXPIRED, Issuer, connect, detail, is_admitted, requester};
 use crate::target;
 
 #[tokio::test]
@@ -62,7 +62,8 @@ async fn an_expired_account_is_disconnected_and_returns_with_a_new_jwt() {
     let (issuer, key) = (Issuer::new(), Key::account());
     let server = issuer.server("MEMORY", &[&issuer.account(&key, json!({}))]).await;
     let mut client = connect(&server, &key).await;
-    issuer.push(&server, &issuer.account_with(&key, json!({"exp": soon()}))).await;
+    before_expiry(async |exp| issuer.push(&server, &issuer.account_with(&key, json!({"exp": exp}))).await)
+        .await;
     client.expect_fatal(EXPIRED).await;
     assert_eq!(detail(&server, &key).await["expired"], true);
     if target().is_myelin() {

@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 use testkit::jwt::{Key, merged, now};
-use testkit::{Client, Server, eventually};
+use testkit::{Client, Server, before_expiry, eventually};
 
-use super::{FULL, Issuer, UPDATE, connect, detail, soon};
+use super::{FULL, Issuer, UPDATE, connect, detail};
 use crate::target;
 
 /// An exporter with the stream `events.>` and the service `jobs.*`, and an account that imports both.
@@ -166,8 +166,11 @@ async fn an_activation_expires() {
     pair.export(json!({"token_req": true}), json!({})).await;
     pair.import(None).await;
     let mut clients = pair.clients().await;
-    pair.import(Some((&pair.exporter, json!({"exp": soon()})))).await;
-    assert_eq!(clients.links().await, [true; 2]);
+    before_expiry(async |exp| {
+        pair.import(Some((&pair.exporter, json!({"exp": exp})))).await;
+        assert_eq!(clients.links().await, [true; 2]);
+    })
+    .await;
     // nats-server keeps these imports active.
     if target().is_myelin() {
         eventually("the imports end", async || (clients.links().await == [false; 2]).then_some(())).await;

@@ -4,10 +4,10 @@ use serde_json::{Value, json};
 use testkit::jetstream::{JetStream, is_status};
 use testkit::jetstream_cluster::{CONFIG, JetStreamCluster, recovers};
 use testkit::jwt::Key;
-use testkit::{Server, eventually};
+use testkit::{Server, before_expiry, eventually};
 
 use super::url::AccountServer;
-use super::{EXPIRED, FULL, Issuer, connect, requester, soon};
+use super::{EXPIRED, FULL, Issuer, connect, requester};
 use crate::{monitored, target};
 
 const NOT_ENABLED: u64 = 10039;
@@ -93,7 +93,10 @@ async fn streams_outlive_updates_expiry_and_deletion() {
     assert_eq!(messages(&server, &key).await, 2);
 
     let mut client = connect(&server, &key).await;
-    issuer.push(&server, &issuer.account_with(&key, json!({"exp": soon(), "nats": unlimited()}))).await;
+    before_expiry(async |exp| {
+        issuer.push(&server, &issuer.account_with(&key, json!({"exp": exp, "nats": unlimited()}))).await;
+    })
+    .await;
     client.expect_fatal(EXPIRED).await;
     enable().await;
     assert_eq!(messages(&server, &key).await, 2);

@@ -121,8 +121,3 @@ async fn detail(server: &Server, account: &Key) -> Value {
 fn stored(server: &Server, account: &Key) -> Option<String> {
     std::fs::read_to_string(server.dir().join(format!("jwt/{}.jwt", account.public()))).ok()
 }
-
-/// An expiry that leaves a loaded machine enough time to connect first.
-fn soon() -> u64 {
-    now() + 6
-}

@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex};
 use serde_json::json;
 use testkit::certs::{Authority, Identity};
 use testkit::jwt::{Key, now};
-use testkit::{Builder, Cluster, Io, Member, eventually};
+use testkit::{Builder, Cluster, Io, Member, before_expiry, eventually};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 
-use super::{EXPIRED, Issuer, await_admitted, connect, is_admitted, soon};
+use super::{EXPIRED, Issuer, await_admitted, connect, is_admitted};
 use crate::{server, target};
 
 /// The body by account key; `None` never answers. Other keys get status 404.
@@ -103,15 +103,20 @@ async fn respond(
 
 #[tokio::test]
 async fn an_account_is_fetched_once_and_again_after_it_expires() {
-    let (issuer, key) = (Issuer::new(), Key::account());
+    let issuer = Issuer::new();
     let accounts = AccountServer::start(&issuer, None).await;
     let server = server(&accounts.config(&issuer)).await;
-    assert!(!is_admitted(&server, &key).await);
-    accounts.set(&key, Some(issuer.account_with(&key, json!({"exp": soon()}))));
-    let mut client = connect(&server, &key).await;
-    let fetched = accounts.requests(&key);
-    assert!(is_admitted(&server, &key).await);
-    assert_eq!(accounts.requests(&key), fetched);
+    let (key, mut client) = before_expiry(async |exp| {
+        let key = Key::account();
+        assert!(!is_admitted(&server, &key).await);
+        accounts.set(&key, Some(issuer.account_with(&key, json!({"exp": exp}))));
+        let client = connect(&server, &key).await;
+        let fetched = accounts.requests(&key);
+        assert!(is_admitted(&server, &key).await);
+        assert_eq!(accounts.requests(&key), fetched);
+        (key, client)
+    })
+    .await;
     client.expect_fatal(EXPIRED).await;
     accounts.set(&key, Some(issuer.account(&key, json!({}))));
     await_admitted(&server, &key).await;

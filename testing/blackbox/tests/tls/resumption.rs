@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use testkit::certs::{Authority, Identity, Names, Returning};
-use testkit::{Builder, eventually};
+use testkit::jwt::now;
+use testkit::{Builder, before_expiry, eventually};
 use tokio::io::AsyncReadExt;
 
 use super::{FILES, ends_before_pong, with_files};
@@ -94,9 +95,13 @@ async fn a_session_of_the_monitoring_port_is_worth_nothing_on_the_client_port() 
 async fn a_session_ends_with_the_certificate_of_its_client() {
     let authority = Authority::new("ca");
     let server = with_files(&authority).config(format!("tls {{ {FILES}, verify: true }}")).start().await;
-    let identity = authority.issue_for("client", Duration::from_secs(6));
-    let returning = Returning::new(&authority, Some(&identity));
-    with_session(&server, &returning).await;
+    let returning = before_expiry(async |expires| {
+        let identity = authority.issue_for("client", Duration::from_secs(expires.saturating_sub(now())));
+        let returning = Returning::new(&authority, Some(&identity));
+        with_session(&server, &returning).await;
+        returning
+    })
+    .await;
     eventually("the certificate is refused", async || {
         let Ok((mut client, _)) = returning.client(server.client_addr()).await else { return Some(()) };
         ends_before_pong(&mut client).await.unwrap_or(true).then_some(())
