@@ -125,4 +125,34 @@ mod tests {
         assert!(is_ready(pin!(first.0.adjust(&mut first.1, 0, true, Holder::default))));
         assert!(is_ready(waiting));
     }
+
+    /// Reads more of the message that is arriving.
+    fn receive(reservation: &mut Reservation, buffer: &mut ReadBuffer, bytes: usize) {
+        for _ in 0..bytes {
+            buffer.space()[0] = b'x';
+            buffer.read(1);
+        }
+        assert!(is_ready(pin!(reservation.adjust(buffer, 8 * MIB, false, Holder::default))));
+    }
+
+    #[test]
+    fn a_slow_message_is_overdue_only_while_it_makes_too_little_progress() {
+        let budget = Semaphore::new(MIB);
+        let [(mut slow, mut buffer), mut other] =
+            [(); 2].map(|()| (Reservation::new(Arc::clone(&budget)), ReadBuffer::default()));
+        assert!(is_ready(pin!(slow.adjust(&mut buffer, 8 * MIB, true, Holder::default))));
+        let mut waiting = pin!(other.0.adjust(&mut other.1, MIB, true, Holder::default));
+        assert!(!is_ready(waiting.as_mut()));
+        for _ in 0..3 {
+            // Moving the last progress into the past stands for the wait.
+            let message = slow.message.as_mut().unwrap();
+            let deadline = message.progressed_at;
+            message.progressed_at -= STALL_MAX;
+            let late = deadline + Duration::from_millis(1);
+            receive(&mut slow, &mut buffer, PROGRESS_BYTES - 1);
+            assert!(!slow.is_overdue(deadline) && slow.is_overdue(late));
+            receive(&mut slow, &mut buffer, 1);
+            assert!(!slow.is_overdue(late));
+        }
+    }
 }

@@ -177,3 +177,17 @@ fn tier(configured: &JetStreamAccountLimits) -> TierLimits {
         bytes_required: configured.max_bytes_required,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_account_is_checked_again_when_its_jwt_starts_and_when_it_has_expired() {
+        let claims = AccountClaims { not_before: 10, expires: 20, ..AccountClaims::new("A") };
+        let spec = AccountSpec::from_claims("token", claims);
+        let (token, times) = (spec.jwt.as_ref().unwrap(), [9, 10, 20, 21]);
+        assert_eq!(times.map(|now| spec.is_valid(now)), [false, true, true, false]);
+        assert_eq!(times.map(|now| token.next_deadline(now)), [Some(10), Some(21), Some(21), None]);
+    }
+}

@@ -168,7 +168,8 @@ async fn single_lost_connections_of_a_gossiped_route_are_made_again() {
 }
 
 #[tokio::test]
-async fn a_wrong_route_password_is_tried_about_once_a_second_and_place() {
+#[ignore = "long"]
+async fn long_a_wrong_route_password_is_tried_about_once_a_second_and_place() {
     // The test measures a rate, so the time that passes is the condition.
     let first = Cluster::start_unmeshed(vec![
         Member::new(&target()).cluster("authorization { user: route, password: right }"),
@@ -178,7 +179,7 @@ async fn a_wrong_route_password_is_tried_about_once_a_second_and_place() {
     let _second = behind(&proxy, "route:wrong@", "").await;
     let started = Instant::now();
     eventually("five seconds of attempts", async || {
-        (started.elapsed() >= Duration::from_secs(5)).then_some(())
+        (started.elapsed() >= Duration::from_secs(5) && proxy.accepted() >= 2).then_some(())
     })
     .await;
     let attempts = proxy.accepted();

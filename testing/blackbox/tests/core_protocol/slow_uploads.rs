@@ -27,11 +27,11 @@ async fn begin_uploads() -> (Server, Vec<Client>) {
     (server, cameras)
 }
 
-#[tokio::test]
-async fn slow_uploads_finish_and_do_not_hold_up_another_account() {
+/// Sends the uploads in small pieces, at least one, for this long. Another account publishes meanwhile.
+async fn upload_slowly(duration: Duration) {
     let (server, mut cameras) = begin_uploads().await;
     let (mut other, began, mut sent) = (Client::user(&server, "b", "p").await, Instant::now(), START);
-    while began.elapsed() < DURATION {
+    while sent == START || began.elapsed() < duration {
         other.publish("document", &"x".repeat(100_000)).await;
         other.flush().await;
         assert!(other.next_within(Duration::from_millis(500)).await.is_none());
@@ -48,7 +48,19 @@ async fn slow_uploads_finish_and_do_not_hold_up_another_account() {
 }
 
 #[tokio::test]
-async fn an_upload_that_stalls_is_closed_while_others_wait() {
+async fn slow_uploads_finish_and_do_not_hold_up_another_account() {
+    upload_slowly(Duration::ZERO).await;
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn long_slow_uploads_outlast_the_limit_for_a_stall() {
+    upload_slowly(DURATION).await;
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn long_an_upload_that_stalls_is_closed_while_others_wait() {
     let (_server, cameras) = begin_uploads().await;
     let listen = |mut camera: Client| async move { camera.next_within(DURATION + PATIENCE).await };
     let first = JoinSet::from_iter(cameras.into_iter().map(listen)).join_next().await.unwrap().unwrap();

@@ -22,7 +22,7 @@ const SINGLE_SERVER: &[(&str, &[&str])] = &[
             "old_stores::",
             "recovery::a_start_that_takes_long",
             "recovery::a_stream_that_is_slow_to_open",
-            "recovery::messages_expire",
+            "recovery::long_messages_expire",
             "replay::letters_of_the_first_release",
             "resources::",
             "space::",
@@ -72,7 +72,8 @@ const SINGLE_SERVER: &[(&str, &[&str])] = &[
             "api::account_info",
             "order::",
             "dead_letters::a_circle_that_two_close_at_once",
-            "snapshot_refused::a_client_that_stops_sending",
+            "snapshot_refused::a_chunk_without_a_reply_subject",
+            "snapshot_refused::long_a_client_that_stops_sending",
         ],
     ),
 ];

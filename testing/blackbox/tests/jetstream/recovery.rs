@@ -37,31 +37,34 @@ async fn what_was_told_holds_after_a_pause() {
         "server_name: js\njetstream {{ store_dir: \"%DIR%/js\", sync_interval: \"{}ms\" }}\n",
         SYNC_INTERVAL.as_millis()
     );
-    for config in [CONFIG, &config] {
-        let mut server = Builder::new(&target()).config(config).start().await;
-        let mut js = JetStream::connect(&server).await;
-        let load = Load::create(&mut js).await;
-        for round in 0..2 {
-            let clients = load.start(&server, round).await;
-            for _ in 0..2 {
-                let goal = load.log.acknowledged() + LOAD;
-                eventually("there is load", async || (load.log.acknowledged() >= goal).then_some(())).await;
-                server.signal(Signal::STOP);
-                passed(Instant::now(), PAUSE).await;
-                server.signal(Signal::CONT);
-            }
+    // The pauses are the fault, so they take real time. The two servers spend it together.
+    tokio::join!(pause_under_load(CONFIG), pause_under_load(&config));
+}
+
+async fn pause_under_load(config: &str) {
+    let mut server = Builder::new(&target()).config(config).start().await;
+    let mut js = JetStream::connect(&server).await;
+    let load = Load::create(&mut js).await;
+    for round in 0..2 {
+        let clients = load.start(&server, round).await;
+        for _ in 0..2 {
             let goal = load.log.acknowledged() + LOAD;
-            eventually("the load goes on", async || (load.log.acknowledged() >= goal).then_some(())).await;
-            if round == 0 {
-                server.kill().await;
-            } else {
-                server.stop().await;
-            }
-            load::ended(clients, round).await;
-            server.restart().await;
-            js = JetStream::connect(&server).await;
-            load.check(&mut js).await;
+            eventually("there is load", async || (load.log.acknowledged() >= goal).then_some(())).await;
+            server.signal(Signal::STOP);
+            passed(Instant::now(), PAUSE).await;
+            server.signal(Signal::CONT);
         }
+        let goal = load.log.acknowledged() + LOAD;
+        eventually("the load goes on", async || (load.log.acknowledged() >= goal).then_some(())).await;
+        if round == 0 {
+            server.kill().await;
+        } else {
+            server.stop().await;
+        }
+        load::ended(clients, round).await;
+        server.restart().await;
+        js = JetStream::connect(&server).await;
+        load.check(&mut js).await;
     }
 }
 
@@ -78,7 +81,8 @@ fn remove_indexes(server: &Server) {
 /// What expires while the server is down is gone after the start and leaves its marker; what lives longer
 /// expires in its time.
 #[tokio::test]
-async fn messages_expire_whether_the_server_runs_or_not() {
+#[ignore = "long"]
+async fn long_messages_expire_whether_the_server_runs_or_not() {
     for kills in [false, true] {
         let mut server = Builder::new(&target()).config(CONFIG).start().await;
         let mut js = JetStream::connect(&server).await;

@@ -317,12 +317,10 @@ pub(super) async fn fill_with_noise(js: &mut JetStream) {
     }
 }
 
-#[tokio::test]
-async fn no_more_is_sent_than_fits_into_the_window() {
-    let server = jetstream::server(&target()).await;
-    let mut js = JetStream::connect(&server).await;
-    fill_with_noise(&mut js).await;
-    let (answer, _) = begin(&mut js, "N", json!({"chunk_size": 1024, "window_size": 3000})).await;
+/// Requires that a window of two chunks is kept, and that an ack frees one more. Returns its subject and time.
+async fn fill_window(js: &mut JetStream) -> (String, Instant) {
+    fill_with_noise(js).await;
+    let (answer, _) = begin(js, "N", json!({"chunk_size": 1024, "window_size": 3000})).await;
     assert_eq!(answer["state"]["messages"], 20);
     let [_, second] = [js.client.next().await, js.client.next().await];
     js.client.expect_silence().await;
@@ -332,7 +330,24 @@ async fn no_more_is_sent_than_fits_into_the_window() {
     js.client.publish(&reply, "").await;
     let third = js.client.next().await;
     assert!(third.line().contains(".1024.3 1024"), "{}", third.line());
-    let end = js.client.next_within(Duration::from_secs(10)).await.unwrap();
+    (reply, began)
+}
+
+#[tokio::test]
+async fn no_more_is_sent_than_fits_into_the_window() {
+    let server = jetstream::server(&target()).await;
+    let mut js = JetStream::connect(&server).await;
+    fill_window(&mut js).await;
+    js.client.expect_silence().await;
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn long_a_receiver_that_stops_acknowledging_is_given_up() {
+    let server = jetstream::server(&target()).await;
+    let mut js = JetStream::connect(&server).await;
+    let (reply, began) = fill_window(&mut js).await;
+    let end = js.client.next().await;
     assert_eq!(end.payload(), b"NATS/1.0 408 No Flow Response\r\n\r\n");
     assert!(began.elapsed() > Duration::from_secs(4), "{:?}", began.elapsed());
     // Nobody listens to acknowledgements any more.

@@ -97,7 +97,8 @@ async fn a_restore_that_fails_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_client_that_stops_sending_is_given_up() {
+#[ignore = "long"]
+async fn long_a_client_that_stops_sending_is_given_up() {
     let server = jetstream::server(&target()).await;
     let mut js = JetStream::connect(&server).await;
     fill_files(&mut js).await;
@@ -117,7 +118,17 @@ async fn a_client_that_stops_sending_is_given_up() {
     } else {
         js.api("STREAM.DELETE.ALL", &Value::Null).await;
     }
-    // A chunk without a reply subject is the end too.
+    // The name is free again.
+    offer(&mut js, "ALL", &copy).await;
+}
+
+#[tokio::test]
+async fn a_chunk_without_a_reply_subject_ends_the_restore() {
+    let server = jetstream::server(&target()).await;
+    let mut js = JetStream::connect(&server).await;
+    fill(&mut js, "ALL", "file").await;
+    let copy = take(&mut js, "ALL", json!({})).await;
+    delete_with_files(&server, &mut js).await;
     let subject = offer(&mut js, "ALL", &copy).await;
     js.client.publish(&subject, "x").await;
     js.client.flush().await;

@@ -1,6 +1,7 @@
 //! The effects of a new account JWT on connected users.
 
 use serde_json::json;
+use testkit::before_expiry;
 use testkit::jwt::{Key, Operator, now};
 
 use super::scopes::scoped;
@@ -57,10 +58,11 @@ async fn no_login_slips_past_a_concurrent_revocation() {
 }
 
 #[tokio::test]
-async fn an_expired_account_closes_its_connections_until_it_is_renewed() {
+#[ignore = "long"]
+async fn long_an_expired_account_closes_its_connections_until_it_is_renewed() {
     let tenant = Tenant::start(json!({})).await;
     let mut client = tenant.connect(json!({})).await;
-    tenant.update(json!({"exp": now() + 3})).await;
+    before_expiry(async |exp| tenant.update(json!({"exp": exp})).await).await;
     expect_end(&mut client, "Account Authentication Expired").await;
     tenant.refuse(json!({})).await;
     tenant.update(json!({})).await;

@@ -28,6 +28,7 @@ mod schedules;
 mod shard;
 mod silent_stores;
 mod starts;
+mod timers;
 mod transport;
 mod wal_damage;
 mod watchers;
