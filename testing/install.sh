@@ -91,11 +91,11 @@ from_debian() {
     RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "${packages[@]}"
 }
 
-# Helm 4 stays off PATH, because the other tests use Helm 3.
-provide_helm4() {
-  local version=4.2.0
-  [ -z "${MYELIN_HELM4:-}" ] || return 0
-  from_conda kubernetes-helm=$version && export MYELIN_HELM4=$cache/conda/kubernetes-helm-$version/bin/helm
+# Helm 3 stays off PATH, because only one test uses it. testing/tools/build.sh provides Helm 4.
+provide_helm3() {
+  local version=3.19.0
+  [ -z "${MYELIN_HELM3:-}" ] || return 0
+  from_conda kubernetes-helm=$version && export MYELIN_HELM3=$cache/conda/kubernetes-helm-$version/bin/helm
 }
 
 provide_nextest() {
@@ -141,11 +141,10 @@ install_for() {
         ;;
       e2e)
         provide_prometheus
-        provide_helm4
         ;;
-      operator)
+      operator | newest)
         provide_prometheus
-        provide_helm4
+        provide_helm3
         has_node || from_conda nodejs=26 node npm npx
         from_debian lua5.1:lua5.1 ${long:+strace:strace faketime:faketime}
         ;;

@@ -14,6 +14,8 @@ defaults:
     shell: bash
 
 env:
+  # Not every runner has Helm 4 or conda.
+  HELM: helm.sh/helm/v4/cmd/helm@v4.2.0
   TAG: ${{ github.event_name == 'push' && github.ref_name || '' }}
   SOURCE: ${{ github.server_url }}/${{ github.repository }}/blob/${{ github.ref_name }}
 
@@ -35,6 +37,7 @@ jobs:
         with:
           go-version-file: testing/tools/go.mod
           cache: false
+      - run: go install "$HELM"
       - run: rustup toolchain install
       - run: REGISTRY=ghcr.io/${GITHUB_REPOSITORY,,} make dist
       - name: Run the images
@@ -74,6 +77,7 @@ jobs:
         with:
           go-version-file: testing/tools/go.mod
           cache: false
+      - run: go install "$HELM"
       - uses: actions/download-artifact@v8
         with:
           pattern: dist-*

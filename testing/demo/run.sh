@@ -26,8 +26,8 @@ announce() {
   testing/kubernetes/build.sh --check
   cat << TEXT
 The demo runs a local Kubernetes in private namespaces. It first installs what is missing of:
-  - Kubernetes, etcd and CoreDNS from conda-forge, into ${XDG_CACHE_HOME:-$HOME/.cache}/myelin
-  - helm, nats, nsc and nats-server, built with Go, into the same directory
+  - Kubernetes, etcd, CoreDNS and Helm from conda-forge, into ${XDG_CACHE_HOME:-$HOME/.cache}/myelin
+  - nats, nsc and nats-server, built with Go, into the same directory
   - containerd, runc, iptables, conntrack and containernetworking-plugins, with apt-get
 TEXT
 }

@@ -193,7 +193,7 @@ async fn a_horizontal_pod_autoscaler_follows_the_backlog() {
     assert_eq!(replicas(&world).await, 4);
 }
 
-/// Renders the chart as an installation does, which may ask the API server: what it makes, or why it refuses.
+/// Renders the chart as an upgrade does, which may ask the API server: what it makes, or why it refuses.
 async fn rendered(namespace: &str, release: &str) -> Result<String, String> {
     let folder = tempfile::TempDir::new().unwrap();
     let kubeconfig = folder.path().join("kubeconfig");
@@ -201,7 +201,8 @@ async fn rendered(namespace: &str, release: &str) -> Result<String, String> {
     let output = tokio::process::Command::new(tools::helm())
         .args(["template", release, concat!(env!("CARGO_MANIFEST_DIR"), "/../charts/operator")])
         .args(["--namespace", namespace, "--dry-run=server", "--set=externalMetrics.enabled=true"])
-        .args(["--kube-version", tools::KUBERNETES])
+        // An installation would refuse the objects that the tests have applied without Helm.
+        .args(["--is-upgrade", "--disable-openapi-validation"])
         .env("KUBECONFIG", kubeconfig)
         .env("HOME", folder.path())
         .output()

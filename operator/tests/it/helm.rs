@@ -1,16 +1,18 @@
-//! An application's chart under Helm 4, which waits through kstatus as Flux does.
+//! An application's chart under Helm 4, which waits through kstatus as Flux does, and the operator's chart under Helm 3.
 
 use ::crd::jetstream::{Consumer, Stream};
 use ::crd::{NatsUser, conditions};
+use k8s_openapi::api::apps::v1::Deployment;
+use kube::Api;
 use serde_json::json;
 use tempfile::TempDir;
 
 use crate::jetstream::{consumer, messages, shipped_world, stream, until_ready};
 use crate::replication::{assert_message_is_kept, publish, servers};
+use crate::support::apiserver::{self, Apiserver};
 use crate::support::shell::Shell;
-use crate::support::tools::helm4;
 use crate::support::world::World;
-use crate::support::{PATIENCE, apiserver};
+use crate::support::{PATIENCE, tools};
 
 /// A cluster, and resources that are named after the value `name`.
 fn chart() -> TempDir {
@@ -41,7 +43,7 @@ fn chart() -> TempDir {
 
 #[tokio::test]
 async fn helm_waits_until_resources_are_ready_and_a_rename_and_its_rollback_succeed() {
-    let Some(program) = helm4() else { return };
+    let program = tools::helm();
     let mut world = World::with_node().await;
     world.secret("users", &[("app", "x")]).await;
     let (shell, chart, namespace) = (Shell::new(&apiserver::kubeconfig()), chart(), world.namespace.clone());
@@ -95,7 +97,7 @@ fn stream_chart() -> TempDir {
 
 #[tokio::test]
 async fn a_rollback_or_reinstall_keeps_unread_messages_even_while_the_operator_is_down() {
-    let Some(program) = helm4() else { return };
+    let program = tools::helm();
     let (mut world, broker, _) = shipped_world().await;
     let (shell, chart, person) = (Shell::new(&apiserver::kubeconfig()), stream_chart(), broker.person("a"));
     let namespace = world.namespace.clone();
@@ -125,5 +127,26 @@ async fn a_rollback_or_reinstall_keeps_unread_messages_even_while_the_operator_i
         until_ready::<Stream>(&world, "first").await;
         until_ready::<Consumer>(&world, "first").await;
         assert_eq!(messages(&person, "first").await, Some(number), "{removal}");
+    }
+}
+
+#[tokio::test]
+async fn helm_3_installs_and_upgrades_the_operator_and_helm_4_takes_the_release_over() {
+    let (Some(helm3), helm4) = (tools::helm3(), tools::helm()) else { return };
+    // The chart's CRDs and admission policies would affect the other tests.
+    let server = Apiserver::start().await;
+    let shell = Shell::new(&server.kubeconfig());
+    let deployments = Api::<Deployment>::namespaced(server.bare().await, "myelin-system");
+    for (program, major, verb, replicas) in [
+        (&helm3, "v3.", "install --create-namespace", 1),
+        (&helm3, "v3.", "upgrade", 2),
+        (&helm4, "v4.", "upgrade", 3),
+    ] {
+        let version = shell.run(program, "version --short", "").await.unwrap();
+        assert!(version.starts_with(major), "{} is Helm {version}", program.display());
+        let options = "--namespace myelin-system --disable-openapi-validation";
+        let command = format!("{verb} myelin charts/operator {options} --set replicaCount={replicas}");
+        shell.run(program, &command, "").await.unwrap();
+        assert_eq!(deployments.get("myelin-operator").await.unwrap().spec.replicas, Some(replicas));
     }
 }

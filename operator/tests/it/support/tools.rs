@@ -1,4 +1,4 @@
-//! External programs. A test fails if one is missing, except for Helm 4.
+//! External programs. A test fails if one is missing, except for Helm 3.
 
 use std::path::PathBuf;
 
@@ -15,16 +15,16 @@ pub(crate) fn nats() -> PathBuf {
     find("MYELIN_NATS", "nats")
 }
 
-/// Helm 3.
+/// Helm 4, whose `--wait` follows the status of custom resources.
 pub(crate) fn helm() -> PathBuf {
     find("MYELIN_HELM", "helm")
 }
 
-/// Helm 4, whose `--wait` follows the status of custom resources.
-pub(crate) fn helm4() -> Option<PathBuf> {
-    let path = std::env::var_os("MYELIN_HELM4").map(PathBuf::from);
+/// Helm 3, with which the chart also has to work.
+pub(crate) fn helm3() -> Option<PathBuf> {
+    let path = std::env::var_os("MYELIN_HELM3").map(PathBuf::from);
     if path.is_none() {
-        testkit::skip("MYELIN_HELM4 does not name Helm 4; `make test-system` installs it");
+        testkit::skip("MYELIN_HELM3 does not name Helm 3; `make test-system` installs it");
     }
     path
 }

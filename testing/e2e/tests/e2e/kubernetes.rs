@@ -245,19 +245,9 @@ impl Kubernetes {
         self.try_kubectl(&["apply", "--namespace", namespace, "--filename=-"], &object.to_string())
     }
 
-    /// Runs Helm 3.
-    pub(crate) fn helm(&self, arguments: &[&str]) -> Result<Finished> {
-        self.run_helm(Command::new(&self.programs.helm), arguments)
-    }
-
     /// Runs Helm 4.
-    pub(crate) fn helm4(&self, arguments: &[&str]) -> Result<Finished> {
-        let program = env::var_os("MYELIN_HELM4")
-            .context("set MYELIN_HELM4 to Helm 4; `make test-long` installs it")?;
-        self.run_helm(Command::new(program), arguments)
-    }
-
-    fn run_helm(&self, mut command: Command, arguments: &[&str]) -> Result<Finished> {
+    pub(crate) fn helm(&self, arguments: &[&str]) -> Result<Finished> {
+        let mut command = Command::new(&self.programs.helm);
         command.args(arguments).env("KUBECONFIG", self.directory.join("cluster/kubeconfig"));
         // Nothing of the person who runs the tests is read or written.
         for (name, folder) in

@@ -46,7 +46,12 @@ pub(super) fn loses_nothing(world: &World) -> Result<()> {
         };
         survives("a rename", &|| deploy(&["--set=prefix=renamed-"])?.success())?;
         survives("a failed upgrade", &|| {
-            deploy(&["--set=prefix=other-,stream=other,workers=true", "--atomic", "--timeout=20s"])?.failure()
+            deploy(&[
+                "--set=prefix=other-,stream=other,workers=true",
+                "--rollback-on-failure",
+                "--timeout=20s",
+            ])?
+            .failure()
         })?;
         survives("a rollback", &|| helm(&["rollback", "shop", "1"])?.success())?;
         survives("an uninstall", &|| {

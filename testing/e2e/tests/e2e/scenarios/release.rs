@@ -75,7 +75,7 @@ impl<'a> Release<'a> {
 
     fn helm(&self, arguments: &[&str]) -> Result<()> {
         self.kubernetes
-            .helm4(&[arguments, &["--namespace", self.namespace, "--wait"]].concat())?
+            .helm(&[arguments, &["--namespace", self.namespace, "--wait"]].concat())?
             .success()
             .map(drop)
     }
