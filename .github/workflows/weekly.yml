@@ -35,7 +35,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [unit, doc, seeds, broker, differential, release, r3, static, operator, e2e, demo, dist]
+        stage: [unit, doc, seeds, broker, differential, release, r3, static, operator, newest, e2e, demo, dist]
     uses: ./.github/workflows/test.yml
     with:
       long-stage: ${{ matrix.stage }}

@@ -47,7 +47,7 @@ command -v go > /dev/null || refuse Go
   refuse "micromamba, mamba or conda, or else these on PATH (Kubernetes $minor): ${programs[*]}"
 if [ "$mode" = --check ]; then exit; fi
 
-mapfile -t sources < <(find . -type f ! -name '*_test.go' | LC_ALL=C sort)
+mapfile -t sources < <(find . -type f ! -name '*_test.go' ! -path './newest/*' | LC_ALL=C sort)
 hash=$( (go env GOVERSION GOARCH; sha256sum "${sources[@]}") | sha256sum | cut -c1-16)
 target=$cache/kubenode/$hash
 mkdir -p "$target"

@@ -14,6 +14,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"syscall"
 	"time"
 
@@ -48,6 +49,11 @@ func Command(args []string) error {
 	if err != nil {
 		return err
 	}
+	etcdVersion, err := exec.Command(programs.Path("etcd"), "--version").Output()
+	if err != nil {
+		return fmt.Errorf("etcd --version: %w", err)
+	}
+	c.hasOldEtcd = strings.Contains(string(etcdVersion), "etcd Version: 3.4.")
 	endWith(*watchInput)
 	failed := make(chan error)
 	// Before 3.4.21, a single etcd confirms a write before it is in its WAL, so SIGKILL can lose confirmed writes.

@@ -11,20 +11,21 @@ import (
 
 // Config describes one control plane.
 type Config struct {
-	data     string // etcd's data directory
-	pki      string // directory written by pki.NewCluster
-	address  string // advertised address of the API server
-	port     int    // of the API server
-	etcdPort int
-	peerPort int
-	hasNode  bool // pods reach the API server through its Service
+	data       string // etcd's data directory
+	pki        string // directory written by pki.NewCluster
+	address    string // advertised address of the API server
+	port       int    // of the API server
+	etcdPort   int
+	peerPort   int
+	hasNode    bool // pods reach the API server through its Service
+	hasOldEtcd bool // etcd is 3.4, the newest that conda-forge has
 }
 
 // ForNode returns the control plane of a node, which has its own network namespace.
 func ForNode(data, certificates, address string, port int) *Config {
 	return &Config{
 		data: data, pki: certificates, address: address, port: port,
-		etcdPort: 2379, peerPort: 2380, hasNode: true,
+		etcdPort: 2379, peerPort: 2380, hasNode: true, hasOldEtcd: true,
 	}
 }
 
@@ -51,8 +52,6 @@ func (c *Config) APIServerArguments() []string {
 	file := func(name string) string { return filepath.Join(c.pki, name) }
 	arguments := []string{
 		"--etcd-servers=" + loopbackURL(c.etcdPort),
-		// These two rely on watch progress requests, which need etcd 3.4.31 or later.
-		"--feature-gates=WatchList=false,SizeBasedListCostEstimate=false",
 		"--advertise-address=" + c.address,
 		"--secure-port=" + strconv.Itoa(c.port),
 		"--service-cluster-ip-range=10.96.0.0/16",
@@ -72,6 +71,11 @@ func (c *Config) APIServerArguments() []string {
 		"--requestheader-extra-headers-prefix=X-Remote-Extra-",
 		"--proxy-client-cert-file=" + file(pki.FrontProxy+".crt"),
 		"--proxy-client-key-file=" + file(pki.FrontProxy+".key"),
+	}
+	if c.hasOldEtcd {
+		// These two rely on watch progress requests, which need etcd 3.4.31 or later. Kubernetes 1.38 cannot
+		// turn WatchList off.
+		arguments = append(arguments, "--feature-gates=WatchList=false,SizeBasedListCostEstimate=false")
 	}
 	if !c.hasNode {
 		// A loopback address is no endpoint of a service, and nobody would use it.
