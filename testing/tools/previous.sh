@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-release=068e3bd
+release=ea42f0d
 kubernetes=
 if [ "${1:-}" = --kubernetes ]; then kubernetes=1; fi
 target=${XDG_CACHE_HOME:-$HOME/.cache}/myelin/releases/$release

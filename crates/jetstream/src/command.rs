@@ -301,8 +301,6 @@ impl Command<'_> {
     /// The feature that a leader needs to propose it, unless every release can apply it.
     pub fn feature(&self) -> Option<Feature> {
         match self {
-            Self::Store(store) if store.traits.keeps_schedules => Some(Feature::KeptSchedules),
-            Self::RecordJobs => Some(Feature::JobRecords),
             Self::Store(_)
             | Self::Skip { .. }
             | Self::Remove { .. }
@@ -324,6 +322,7 @@ impl Command<'_> {
             | Self::QueueConsumer { .. }
             | Self::SeekConsumer { .. }
             | Self::ConfigureConsumer { .. }
+            | Self::RecordJobs
             | Self::RemoveUnneeded => None,
         }
     }

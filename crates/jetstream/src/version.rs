@@ -16,57 +16,26 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ClusterVersion(pub u8);
 
-/// A command, option, frame or file format that the last release does not have.
+/// A command, option, frame or file format that the last release does not have. This release has none so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Feature {
-    /// Schedules that an interest stream keeps without a consumer.
-    KeptSchedules,
-    /// Dead letters that only a stream which checks them can confirm.
-    CheckedLetters,
-    /// Backups that notice a second writer.
-    BackupClaims,
-    /// Checkpoints that name the subjects of lost messages.
-    LostSubjects,
-    /// Records of where a memory stream's log ended at a clean stop.
-    FinalLogs,
-    /// Discards of dead letters that tell the letters' consumers.
-    DismissedLetters,
-    /// Work queues that record the finished jobs which they keep for a mirror or source.
-    JobRecords,
-    /// Records of whether a server was offline at its removal.
-    OfflineRemovals,
-    /// Consumers that remember the jobs behind their position, and their checkpoints.
-    PassedJobs,
-    /// The consumer options `key_rules` and `nak_policy`, and the requests about keys and jobs.
-    KeyRules,
-    /// Requests that select or count dead letters by fairness key.
-    LetterKeys,
+    /// Lets the tests trigger the checks.
+    #[cfg(test)]
+    Example,
 }
 
 impl Feature {
     /// The first version that has it. A released version never gains a feature.
     pub const fn since(self) -> ClusterVersion {
-        match self {
-            Self::KeptSchedules
-            | Self::CheckedLetters
-            | Self::BackupClaims
-            | Self::LostSubjects
-            | Self::FinalLogs
-            | Self::DismissedLetters
-            | Self::JobRecords
-            | Self::OfflineRemovals
-            | Self::PassedJobs
-            | Self::LetterKeys
-            | Self::KeyRules => ClusterVersion(7),
-        }
+        ClusterVersion::LATEST
     }
 }
 
 impl ClusterVersion {
     /// The highest version that this release supports.
-    pub const LATEST: Self = Self(7);
+    pub const LATEST: Self = Self(8);
     /// The release whose highest version is the minimum of this one.
-    pub const LAST_RELEASE: &str = "0.1.0 (068e3bd)";
+    pub const LAST_RELEASE: &str = "0.2.0 (ea42f0d)";
 
     /// The lowest version at which a server that supports this one opens its streams.
     pub const fn minimum(self) -> Self {
@@ -147,10 +116,20 @@ mod tests {
     }
 
     #[test]
+    fn a_request_before_the_finalization_is_refused_with_both_versions() {
+        let (latest, minimum) = (ClusterVersion::LATEST, ClusterVersion::LATEST.minimum());
+        latest.require(Feature::Example, "a request").unwrap();
+        let error = minimum.require(Feature::Example, "a request").unwrap_err();
+        assert_eq!(error.err_code, 20_005);
+        let versions = format!("it needs cluster version {latest}, and {minimum} is active");
+        assert!(error.description.contains(&versions), "{}", error.description);
+    }
+
+    #[test]
     #[cfg(debug_assertions)]
-    #[should_panic = "FinalLogs) is used at cluster version 6"]
+    #[should_panic = "Example) is used at cluster version 7"]
     fn a_feature_before_its_finalization_is_a_bug() {
-        ClusterVersion(7).debug_assert_allows(Some(Feature::FinalLogs));
-        ClusterVersion(6).debug_assert_allows(Some(Feature::FinalLogs));
+        ClusterVersion(8).debug_assert_allows(Some(Feature::Example));
+        ClusterVersion(7).debug_assert_allows(Some(Feature::Example));
     }
 }

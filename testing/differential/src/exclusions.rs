@@ -79,8 +79,6 @@ pub(crate) fn promise(mode: Mode, origin: Origin) -> Promise {
         (_, Mode::Stepdown) => Promise::All,
         // Another stream gives these acks, and a crash can come between the two writes.
         (Origin::Mqtt | Origin::Republish, Mode::Failover | Mode::Memory) => Promise::AtMostOnce,
-        // In the last release, these do not wait for a planned leader change.
-        (Origin::Mqtt | Origin::Republish, Mode::Rollback) => Promise::AtMostOnce,
         // A server that stops closes its connections.
         _ => Promise::Acknowledged,
     }
@@ -88,10 +86,9 @@ pub(crate) fn promise(mode: Mode, origin: Origin) -> Promise {
 
 /// The fields that are not compared after these steps, besides times and topology.
 pub(crate) fn dropped_fields(mode: Mode, earlier: &[Step]) -> Vec<&'static str> {
-    // `_nats.ver` is the compatible version of nats-server, which each release may raise. In the last release, `busiest`
-    // also has the keys whose next job waits only for a worker.
+    // `_nats.ver` is the compatible version of nats-server, which each release may raise.
     let mut dropped =
-        if mode.uses_last_release() { vec!["_nats.ver", "busiest"] } else { vec!["metadata", "description"] };
+        if mode.uses_last_release() { vec!["_nats.ver"] } else { vec!["metadata", "description"] };
     // A migration repeats pending messages, which changes these counts.
     if mode == Mode::Migrate {
         dropped.extend(["consumer_seq", "number", "attempt", "num_redelivered"]);
@@ -118,12 +115,11 @@ pub(crate) fn reason(mode: Mode, step: &Step, view: &View, earlier: &[Step]) -> 
         .or_else(|| situation.lost_state(mode))
         .or_else(|| situation.lost_memory(mode))
         .or_else(|| situation.dead_letters(mode))
-        .or_else(|| situation.schedules(mode))
-        .or_else(|| situation.sourced_rollup(mode))
-        .or_else(|| situation.former_filters(mode))
         .or_else(|| {
             situation
-                .stream_difference()
+                .schedules()
+                .or_else(|| situation.sourced_rollup())
+                .or_else(|| situation.stream_difference())
                 .or_else(|| situation.consumer_difference())
                 .filter(|_| mode.uses_nats_server())
         })
@@ -346,7 +342,7 @@ impl Situation<'_> {
         })
     }
 
-    fn schedules(&self, mode: Mode) -> Reason {
+    fn schedules(&self) -> Reason {
         let step = self.step;
         let has_scheduled = |own: &Step| own.stream == step.stream && own.has("Nats-Schedule");
         let is_affected = match step.action {
@@ -356,11 +352,10 @@ impl Situation<'_> {
             }
             _ => false,
         };
-        (is_affected && (mode.uses_nats_server() || mode.uses_last_release()))
-            .then_some("differs: nats-server and the last release drop the schedules of an interest stream")
+        is_affected.then_some("differs: nats-server drops the schedules of an interest stream")
     }
 
-    fn sourced_rollup(&self, mode: Mode) -> Reason {
+    fn sourced_rollup(&self) -> Reason {
         let rolls_up_all = |step: &Step| step.field("Nats-Rollup") == "all";
         let is_affected = match self.step.action {
             Action::CreateStream | Action::UpdateStream => {
@@ -370,8 +365,7 @@ impl Situation<'_> {
             }
             _ => rolls_up_all(self.step) && self.has_shared_copy(self.step.stream),
         };
-        (is_affected && (mode.uses_nats_server() || mode.uses_last_release()))
-            .then_some("differs: a sourced rollup of all subjects leaves the messages from elsewhere")
+        is_affected.then_some("differs: a sourced rollup of all subjects leaves the messages from elsewhere")
     }
 
     /// Whether the stream's messages reach one that also gets others.
@@ -380,28 +374,6 @@ impl Situation<'_> {
             let config = &self.view.stream(copy)["config"];
             is_shared(&config["sources"], &config["subjects"]) || self.has_shared_copy(copy)
         })
-    }
-
-    /// Keeps a work queue from having both a copy and a former filter.
-    fn former_filters(&self, mode: Mode) -> Reason {
-        let is_queue = |stream: &Value| stream["config"]["retention"] == "workqueue";
-        let ends_filter = |step: &Step| match step.action {
-            Action::DeleteConsumer => true,
-            Action::UpdateConsumer => step.has("filter_subject") || step.has("filter_subjects"),
-            _ => false,
-        };
-        let is_affected = match self.step.action {
-            Action::CreateStream | Action::UpdateStream => {
-                origins(self.step.stream.0, &json!(self.step.fields)).any(|(id, _)| {
-                    is_queue(self.view.stream(id))
-                        && self.earlier.iter().any(|step| step.stream == id && ends_filter(step))
-                })
-            }
-            _ => ends_filter(self.step) && is_queue(self.stream) && self.is_copied(),
-        };
-        (is_affected && matches!(mode, Mode::Fresh | Mode::Finalize)).then_some(
-            "differs: the last release drops the copied jobs of a subject that has lost its consumer",
-        )
     }
 
     fn dead_letters(&self, mode: Mode) -> Reason {

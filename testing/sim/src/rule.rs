@@ -38,8 +38,6 @@ pub enum Rule {
     EarlyRetry,
     /// A request for one fairness key shows another.
     OtherKey,
-    /// An option or a request is accepted before the finalization of its cluster version, or refused after that.
-    Ungated,
     /// An ack floor is below the confirmed acknowledgements.
     FloorBack,
     /// An ordering key has two messages in flight, or its messages are delivered out of order.

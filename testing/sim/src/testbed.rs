@@ -67,22 +67,6 @@ impl Testbed {
         Self::form(Cluster::new(Random::new(seed), Planted::default()), servers, configure)
     }
 
-    /// Three upgraded servers whose cluster version still lacks a feature.
-    #[cfg(test)]
-    pub(crate) fn upgraded_without(feature: jetstream::Feature) -> Self {
-        let before = jetstream::ClusterVersion(feature.since().0 - 1);
-        let mut bed = Self::with(3, 1, move |config, _| config.supported_version = before);
-        for server in 0..3 {
-            bed.stop(server);
-            let name = server_name(server);
-            bed.cluster.servers[server].configure =
-                Some(Arc::new(move |_, settings| settings.tags = vec![name.clone()]));
-            bed.start(server);
-            bed.run_for(5 * SECOND);
-        }
-        bed
-    }
-
     /// Three servers, of which the first has begun standalone with the R1 stream of this configuration. Such a stream has no
     /// record of its durables.
     #[cfg(test)]

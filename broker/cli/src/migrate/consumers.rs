@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::error::jetstream::ErrorCode;
 use api::jetstream::staging::{Import, ImportedConsumer};
 
 use super::connection::Connection;
@@ -82,17 +81,9 @@ pub(super) async fn read(
     Ok((wanted, warnings))
 }
 
-/// Fails if the target's user may not import, or if the target cannot import the job record. It asks with a malformed
-/// record, which no server takes.
-pub(super) async fn check_target(pair: &Pair<'_>, wanted: &Wanted) -> Result<(), Error> {
-    let refusals = [ErrorCode::FEATURE_NOT_SUPPORTED, ErrorCode::INVALID_JSON];
+/// Fails if the target's user may not import. It asks with a malformed record, which no server takes.
+pub(super) async fn check_import_permission(pair: &Pair<'_>) -> Result<(), Error> {
     match pair.target.import(pair.name, &Import::JobRecord(Vec::new())).await {
-        Err(Error::Api { error, .. }) if wanted.job_record.is_some() && refusals.iter().any(|code| code.is(&error)) => {
-            Err(Error::Permanent(
-                "the target cannot import the former filters of a work queue yet; upgrade it, and finalize the upgrade"
-                    .to_owned(),
-            ))
-        }
         Ok(_) | Err(Error::Api { .. }) => Ok(()),
         Err(error) => Err(error),
     }

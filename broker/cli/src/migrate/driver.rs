@@ -226,8 +226,8 @@ impl Migration<'_> {
         let open = Vec::from_iter(open.map(|(name, _)| name.clone()));
         let read = async |name: &str| {
             plan::check_cutover(&seen.done[name].0).map_err(Error::Permanent)?;
-            let wanted = self.wanted_consumers(&seen.done[name].0, true).await?;
-            consumers::check_target(&self.pair(name), &wanted).await.map(Some)
+            self.wanted_consumers(&seen.done[name].0, true).await?;
+            consumers::check_import_permission(&self.pair(name)).await.map(Some)
         };
         self.retry("cannot migrate", async || for_each(open.clone(), &read).await).await.map(drop)
     }

@@ -42,8 +42,6 @@ impl Action {
 }
 
 /// The body of every request. A misspelt field is refused, because ignoring it would select more.
-///
-/// Servers pass it on to each other, so the fields that the last release lacks are left out unless they are set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Filter {

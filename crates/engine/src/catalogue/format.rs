@@ -226,9 +226,9 @@ impl Command {
             | Self::Register { .. }
             | Self::ReadmitServer { .. }
             | Self::ReplaceMetaReplica { .. }
+            | Self::ClaimBackup(_)
+            | Self::RemoveServer { .. }
             | Self::Finalize(_) => None,
-            Self::ClaimBackup(_) => Some(Feature::BackupClaims),
-            Self::RemoveServer { is_offline, .. } => is_offline.then_some(Feature::OfflineRemovals),
         }
     }
 

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use api::jetstream::limits::Totals;
 use api::jetstream::stream::{Storage, StreamConfig};
 use bytes::Bytes;
-use jetstream::{ClusterVersion, Feature};
+use jetstream::ClusterVersion;
 use multiraft::{GroupId, NodeId};
 
 use abandoned::Abandoned;
@@ -110,8 +110,8 @@ impl Catalogue {
         early.map(|asset| (asset.group, asset.config_version)).collect()
     }
 
-    /// Records the [`Self::early_sources`] of the catalogue that this finalized one has replaced. A snapshot from the last
-    /// release has no such record.
+    /// Records the [`Self::early_sources`] of the catalogue that this finalized one has replaced. A snapshot that release
+    /// 0.1.0 has written has no such record.
     pub(crate) fn mark_early_sources(&mut self, early: Vec<(GroupId, u64)>) {
         for (group, version) in early {
             if let Some(old) = self
@@ -380,7 +380,8 @@ impl Catalogue {
         self.skipped.push(next_group..self.next_group);
         self.servers.version += gap;
         self.servers.last_node.0 += gap;
-        if self.cluster_version().allows(Feature::BackupClaims) {
+        // Earlier versions had no claims, and a stored log has to apply as it did then.
+        if self.cluster_version() >= ClusterVersion(7) {
             self.backup.claim.serial += u64::from(gap);
         }
     }

@@ -227,7 +227,7 @@ fn only_the_first_finalization_marks_the_streams_that_have_sources() {
     create(&mut catalogue, "A", config("PLAIN", 0), &[1]);
     let update = Command::Update { account: "A".into(), config: sourcing("EARLY").into(), assignment: None };
     apply(&mut catalogue, &update);
-    // The last release leaves no mark in its snapshot.
+    // Release 0.1.0 leaves no mark in its snapshot.
     let (early, mut snapshot) = (catalogue.early_sources(), catalogue.clone());
     snapshot.servers.finalized = Some(ClusterVersion(6));
     snapshot.mark_early_sources(early);

@@ -29,7 +29,7 @@ pub(crate) enum Step {
     Delete,
     /// Lets a consumer drop its receipts for these replay ids.
     Settle(Origin, Vec<String>),
-    /// Tells a consumer that so many of its letters were discarded or republished. It needs `Feature::DismissedLetters`.
+    /// Tells a consumer that so many of its letters were discarded or republished.
     Dismiss(Origin, u64),
 }
 

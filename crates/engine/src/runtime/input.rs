@@ -221,8 +221,6 @@ pub(crate) enum ShardInput {
     Peer(NodeId, PeerEvent),
     /// An account, or the whole server, has started or stopped serving.
     ServingChanged,
-    /// An upgrade was finalized, so leaders may record what they could not before.
-    VersionChanged,
     /// The volume is nearly full, so streams should compact.
     LowOnSpace,
     /// The volume has become full.

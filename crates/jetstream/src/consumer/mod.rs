@@ -215,15 +215,15 @@ impl Consumer {
             + rules.map_or(0, |own| own.bytes(self.leader.is_some()))
             + SET_COPIES * sets
             + state.replays().map_or(0, Replays::bytes);
-        self.standby.set(limits, pending, bytes as u64 + self.initial_bytes(limits));
+        self.standby.set(limits, pending, bytes as u64 + self.initial_bytes());
     }
 
     /// The charge for its initial values.
     #[inline]
-    pub(crate) fn initial_bytes(&self, limits: &Limits) -> u64 {
+    pub(crate) fn initial_bytes(&self) -> u64 {
         match (&self.committed.state().initial, &self.view().0.initial) {
-            (Some(initial), _) => Size::of(limits, &initial.sequences).committed(),
-            (None, Some(initial)) => Size::of(limits, &initial.sequences).memory,
+            (Some(initial), _) => Size::of(&initial.sequences).committed(),
+            (None, Some(initial)) => Size::of(&initial.sequences).memory,
             (None, None) => 0,
         }
     }

@@ -13,7 +13,6 @@ use super::state::definition::Definition;
 use super::state::progress::{InitialValues, Position, State};
 use super::{Consumer, Context};
 use crate::snapshot::document::{ConsumerDocument, ConsumerState};
-use crate::version::Feature;
 
 impl Consumer {
     /// Whether the committed state changed since the last call, so that a checkpoint must write it.
@@ -100,9 +99,6 @@ impl Consumer {
 
     /// Completes a restore once the stream has its messages again. `up_to` is the end of the initial values, if it has any.
     pub(crate) fn finish_restore(&mut self, ctx: &Context<'_>, up_to: Option<u64>) -> Result<(), StoreError> {
-        self.committed.rewrite(|definition, state| {
-            state.passed.take_if(|_| !ctx.outside.cluster_version().allows(Feature::PassedJobs));
-            backup::finish(definition, state, ctx.store, up_to)
-        })
+        self.committed.rewrite(|definition, state| backup::finish(definition, state, ctx.store, up_to))
     }
 }

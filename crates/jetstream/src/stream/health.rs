@@ -9,8 +9,6 @@ use store::disk::Failure;
 use store::stream::{Items, LostSubjects, StreamStore};
 
 use super::item::{Change, Item};
-use crate::outside::Outside;
-use crate::version::Feature;
 
 /// Most lost sequences that a stream info lists.
 const LOST_MAX: usize = 1_000;
@@ -37,7 +35,7 @@ pub(super) struct Health {
 pub(super) struct LastLoss {
     index: Option<u64>,
     stage: Stage,
-    /// Whether the cluster version has the subjects.
+    /// False until the first turn if the item has no subjects, like those from before cluster version 7.
     has_subjects: bool,
 }
 
@@ -45,7 +43,7 @@ pub(super) struct LastLoss {
 enum Stage {
     #[default]
     Saved,
-    /// It waits for the cluster version that has the item.
+    /// It waits for the end of the turn.
     Found,
     /// The next checkpoint saves it.
     Due,
@@ -78,10 +76,10 @@ impl LastLoss {
         self.index
     }
 
-    /// Returns true once for each loss that the next checkpoint has to save, and again when it may name the subjects.
-    pub(super) fn becomes_due(&mut self, outside: &dyn Outside, store: &dyn StreamStore) -> bool {
+    /// Returns true once for each loss that the next checkpoint has to save, and for an item that lacks its subjects.
+    pub(super) fn becomes_due(&mut self, store: &dyn StreamStore) -> bool {
         let had_subjects = self.subjects(store).is_some();
-        self.has_subjects |= outside.cluster_version().allows(Feature::LostSubjects);
+        self.has_subjects = true;
         let is_due = self.stage == Stage::Found || (!had_subjects && self.subjects(store).is_some());
         if is_due {
             self.stage = Stage::Due;

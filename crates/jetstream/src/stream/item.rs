@@ -27,13 +27,13 @@ pub(crate) enum Item {
     Ids(u64),
     /// Marks a checkpoint of the first release, which reads message ids from the messages.
     IdsInMessages,
-    /// The finished jobs and former filters of a work queue, from `Feature::JobRecords` on.
+    /// The finished jobs and former filters of a work queue, from cluster version 7 on.
     Jobs,
     Latest,
     /// JSON: the histories of the stream and its origins.
     Lineages,
     /// 8 bytes, little-endian: the log index of the first checkpoint after damage last took messages. Then the
-    /// `LostSubjects`, if there are any, from `Feature::LostSubjects` on.
+    /// `LostSubjects`, if there are any, from cluster version 7 on.
     Loss,
     Metadata,
     /// JSON: the health counts, and the ids of up to 1,024 replayed dead letters.

@@ -85,7 +85,7 @@ fn maintain(stream: &mut Stream, outside: &mut dyn Outside, effects: &mut Effect
         stream.health.note_lost(damage.sequences.clone(), stream.state().last_sequence);
         effects.push(Effect::Damaged(damage));
     }
-    if stream.health.last_loss.becomes_due(outside, &*stream.state.store) {
+    if stream.health.last_loss.becomes_due(&*stream.state.store) {
         stream.record_losses();
     }
     stream.state.store.plan_indexing();

@@ -2,9 +2,8 @@
 
 use serde_json::{Value, json};
 use testkit::jetstream::{self, JetStream, header};
-use testkit::{Builder, Server, Target};
+use testkit::{Server, Target};
 
-use super::old_stores::unpack;
 use super::replay::{command, expect, fail, request};
 
 const GET: &str = "$JS.API.STREAM.MSG.GET.DEAD";
@@ -99,25 +98,4 @@ async fn a_count_by_key_has_a_bounded_number_of_groups_and_no_terminal_escapes()
     }
     fail(&mut js, "WORK", 1002).await;
     expect(&server, "count DEAD --by-key", 0, "3 more are not in the first 1000 groups").await;
-}
-
-#[tokio::test]
-async fn requests_by_key_wait_for_the_finalization() {
-    let store = unpack("loss-version6.tar.gz");
-    let config = |after: &str| {
-        let metadata = format!("server_metadata {{ \"myelin.dev/finalize-upgrade-after\": {after:?} }}");
-        format!("server_name: js\njetstream {{ store_dir: {:?} }}\n{metadata}\n", store.path())
-    };
-    let mut server = Builder::new(&Target::myelin()).config(config("never")).monitoring().start().await;
-    let mut js = queue(&server, "tokens:2").await;
-    add_letters(&mut js, &["work.acme", "work.bolt"]).await;
-    for arguments in ["count DEAD --by-key", "replay DEAD --fairness-key acme"] {
-        expect(&server, arguments, 1, "it needs cluster version 7").await;
-    }
-    let refused = request(&mut js, DELETE, "replay", json!({"key": "acme", "end_seq": 2})).await;
-    assert_eq!(refused["error"]["err_code"], 20005, "{refused}");
-    expect(&server, "count DEAD", 0, "2 dead letters").await;
-    server.reload(&config("0s")).await.unwrap();
-    server.await_json("/jsz", "it is finalized", |jsz| jsz["upgrade"]["state"] == "finalized").await;
-    expect(&server, "replay DEAD --fairness-key acme", 0, "1 dead letter replayed").await;
 }

@@ -195,22 +195,6 @@ async fn a_finished_job_of_a_deleted_consumer_does_not_run_again_while_it_waits_
 }
 
 #[tokio::test]
-async fn a_dry_run_refuses_a_target_that_cannot_import_the_former_filters() {
-    let mut sides = start(Source::Myelin(""), "workqueue").await;
-    let store = crate::jetstream::old_stores::unpack("loss-version6.tar.gz");
-    let config = format!(
-        "server_name: js\njetstream {{ store_dir: {:?} }}\nserver_metadata {{ \"myelin.dev/finalize-upgrade-after\": never }}",
-        store.path()
-    );
-    let target = Server::start(&myelin(), &config).await;
-    sides.urls[1] = url(&target);
-    put(&mut sides.old, "c", json!({})).await;
-    sides.migrate("--dry-run").expect(0).await;
-    sides.old.ok("CONSUMER.DELETE.A.c", Value::Null).await;
-    assert_has(&sides.migrate("--dry-run").expect(1).await, "upgrade it, and finalize the upgrade");
-}
-
-#[tokio::test]
 async fn former_filters_that_cannot_be_read_stop_the_migration_before_its_fence() {
     let mut sides = start(Source::Myelin(NO_BACKUPS), "workqueue").await;
     put(&mut sides.old, "c", json!({})).await;

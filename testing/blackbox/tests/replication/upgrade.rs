@@ -64,7 +64,7 @@ async fn long_the_last_release_is_refused_by_a_finalized_store_and_cluster() {
     cluster[2].stop().await;
     std::fs::remove_dir_all(cluster.store_dir(2)).unwrap();
     cluster[2].restart_as(&previous).await;
-    let refusal = "supports cluster version 6, but 7 is active; upgrade that server";
+    let refusal = "supports cluster version 7, but 8 is active; upgrade that server";
     cluster[2].await_log(refusal).await;
     assert_eq!(cluster[2].get("/healthz").await.status, 503);
     let leader = cluster.meta_leader(0).await;

@@ -29,7 +29,6 @@ async fn long_letters_are_listed_replayed_and_discarded_during_a_rollout() {
         (1..1, [2, 2], 0),
         (1..3, [0, 1], 2),
     ] {
-        let is_upgraded = upgraded.end == 3;
         cluster.upgrade(upgraded, &Target::myelin()).await;
         for (name, leader) in ["S", "DEAD"].into_iter().zip(leaders) {
             cluster.await_replicas(0, name).await;
@@ -42,12 +41,8 @@ async fn long_letters_are_listed_replayed_and_discarded_during_a_rollout() {
         }
         expect(server, "list DEAD --contains b", 0, "S/w  S  terminated no database\n1 dead letter listed")
             .await;
-        // Either release refuses a key before the finalization, so the counts below stay.
-        if !is_upgraded {
-            expect(server, "replay DEAD --fairness-key S", 1, "key").await;
-        }
         expect(server, "discard DEAD --limit 1 --force", 0, "1 dead letter discarded").await;
-        expect(server, "replay DEAD", 0, "4 dead letters replayed").await;
+        expect(server, "replay DEAD --fairness-key S", 0, "4 dead letters replayed").await;
         for job in ["b", "c", "d", "e"] {
             let message = js.fetch_wait("S", "w", 1).await.remove(0);
             assert!(

@@ -35,9 +35,14 @@ fn unchanged() -> [Value; 3] {
 
 #[tokio::test]
 async fn routes_and_gateways_between_myelin_servers_keep_the_stamp() {
+    check_stamp_is_kept(&Target::myelin()).await;
+}
+
+async fn check_stamp_is_kept(sender: &Target) {
     let myelin = Target::myelin();
-    let site = |name, count| Site::new(name, vec![&myelin; count]).gateway("").top(&accounts(Some("")));
-    let network = Network::start(vec![site("east", 2), site("west", 1)]).await;
+    let site = |name, members: Vec<&Target>| Site::new(name, members).gateway("").top(&accounts(Some("")));
+    let network =
+        Network::start(vec![site("east", vec![sender, &myelin]), site("west", vec![&myelin])]).await;
     for to in [&network["east"][1], &network["west"][0]] {
         assert_eq!(stamps(&network["east"][0], to).await, replaced("a", "password"));
     }
@@ -71,9 +76,9 @@ async fn messages_of_nats_server_name_its_link_unless_that_is_trusted() {
 
 #[tokio::test]
 #[ignore = "long"]
-async fn long_messages_of_earlier_releases_name_their_link_unless_that_is_trusted() {
+async fn long_routes_and_gateways_to_the_last_release_keep_the_stamp() {
     let Some(release) = Target::last_release() else { return };
-    check_links_to(release).await;
+    check_stamp_is_kept(&release).await;
 }
 
 async fn hub_and_leaf(hub: &str, leaf: &str, remote: &str) -> Network {

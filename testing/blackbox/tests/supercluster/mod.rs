@@ -5,6 +5,7 @@ mod formation;
 mod gateways;
 mod leafnodes;
 mod stepdowns;
+mod stored_jobs;
 mod upgrade;
 
 use serde_json::{Value, json};

@@ -12,6 +12,8 @@
 //! That commit also wrote `cluster-held3.tar.gz` and `cluster-held5.tar.gz`, on the stores of versions 3 and 5 under a hold.
 //! The first has gained the R1 streams `COPY0` to `COPY2`, one on each server. Each has sourced the three messages, was
 //! purged, and has lost its position because its source was removed and added again.
+//!
+//! [`super::stored_jobs`] describes `cluster-held6.tar.gz` and `cluster-version7.tar.gz`, which have `ORDERS` and `CACHE` too.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -26,11 +28,11 @@ use super::myelin;
 use crate::jetstream::old_stores::unpack;
 
 /// The cluster version of this release.
-const LATEST: u8 = 7;
+const LATEST: u8 = 8;
 /// That of the last release.
-const MINIMUM: u8 = 6;
+const MINIMUM: u8 = 7;
 const NAMES: [&str; 3] = ["n0", "n1", "n2"];
-const WAITS: &str = "this server opens no stream until cluster version 6 is finalized";
+const WAITS: &str = "this server opens no stream until cluster version 7 is finalized";
 
 fn gateway(name: &str, lines: &str) -> String {
     format!("gateway {{ name: {name}, listen: \"127.0.0.1:%GATEWAY_PORT%\"\n{lines} }}")
@@ -67,7 +69,7 @@ async fn assert_refused(cluster: &JetStreamCluster, subject: &str, body: &Value,
 }
 
 /// Starts so many of three servers on `stores`, under a hold.
-async fn start_held(target: &Target, stores: &Path, servers: usize) -> JetStreamCluster {
+pub(super) async fn start_held(target: &Target, stores: &Path, servers: usize) -> JetStreamCluster {
     let mut cluster = JetStreamCluster::plan(3).await;
     for name in &NAMES[..servers] {
         cluster.add(target, &config(stores, name, "never")).await;
@@ -82,20 +84,32 @@ fn stream_files(stores: &Path, name: &str) -> BTreeMap<PathBuf, Vec<u8>> {
     files.map(|file| (file.path(), std::fs::read(file.path()).unwrap())).collect()
 }
 
-/// Requires that the sources of `cluster-held3.tar.gz` on these servers take a new message, and none of the earlier ones again.
-async fn assert_not_copied_again(cluster: &JetStreamCluster, servers: &[usize]) {
+/// Requires that the sources of `cluster-held3.tar.gz` take a new message, and none of the earlier ones again.
+async fn assert_not_copied_again(cluster: &JetStreamCluster) {
     cluster.await_replicas(0, "ORDERS").await;
     assert_eq!(JetStream::connect(&cluster[0]).await.publish("orders", "new").await, 4);
-    for number in servers.iter().map(|at| [0, 2, 1][*at]) {
+    for number in 0..3 {
         let next = cluster.api(0, &format!("STREAM.MSG.GET.COPY{number}"), &json!({"seq": 4})).await;
         assert_eq!(next["message"]["data"], "bmV3", "COPY{number}");
     }
 }
 
+/// The file names of all stored clusters.
+fn cluster_fixtures() -> Vec<String> {
+    let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/jetstream/fixtures").read_dir().unwrap();
+    let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
+    let clusters = Vec::from_iter(names.filter(|name| name.starts_with("cluster-")));
+    assert!(
+        clusters.contains(&format!("cluster-version{MINIMUM}.tar.gz")),
+        "the last release has no fixture"
+    );
+    clusters
+}
+
 #[tokio::test]
 async fn a_majority_of_a_stopped_cluster_finalizes_the_minimum_despite_a_hold() {
-    for fixture in ["without-links", "protocol2", "version3", "version4", "version5", "held3", "held5"] {
-        let stores = unpack(&format!("cluster-{fixture}.tar.gz"));
+    for fixture in cluster_fixtures() {
+        let stores = unpack(&fixture);
         let mut cluster = start_held(&myelin(), stores.path(), 2).await;
         await_upgrade(&cluster[0], MINIMUM, "waiting").await;
         assert_whole(&cluster).await;
@@ -118,8 +132,10 @@ async fn a_majority_of_a_stopped_cluster_finalizes_the_minimum_despite_a_hold() 
 #[tokio::test]
 async fn a_cluster_that_is_killed_while_it_finalizes_the_minimum_opens_whole() {
     // A leader proposes the finalization as it logs its election.
-    for moment in ["is now the meta leader", "cluster version 6 is finalized"] {
-        let stores = unpack("cluster-held3.tar.gz");
+    let moments = ["is now the meta leader", "cluster version 7 is finalized"];
+    let fixtures = ["held3", "held5", "version6"];
+    for (fixture, moment) in fixtures.into_iter().flat_map(|own| moments.map(|moment| (own, moment))) {
+        let stores = unpack(&format!("cluster-{fixture}.tar.gz"));
         let mut cluster = start_held(&myelin(), stores.path(), 3).await;
         await_first_log(&cluster, moment).await;
         cluster.kill_all().await;
@@ -129,7 +145,9 @@ async fn a_cluster_that_is_killed_while_it_finalizes_the_minimum_opens_whole() {
         cluster.await_healthy().await;
         await_upgrade(&cluster[0], MINIMUM, "held").await;
         assert_whole(&cluster).await;
-        assert_not_copied_again(&cluster, &[0, 1, 2]).await;
+        if fixture == "held3" {
+            assert_not_copied_again(&cluster).await;
+        }
     }
 }
 
@@ -164,18 +182,18 @@ async fn a_server_without_a_majority_opens_no_stream_until_it_is_rescued() {
 #[ignore = "long"]
 async fn long_a_leader_of_the_last_release_grants_the_minimum_and_can_still_be_returned_to() {
     let Some(last) = Target::last_release() else { return };
-    for (version, is_killed) in [(3, false), (3, true), (5, false), (5, true)] {
+    for (version, is_killed) in [(3, false), (3, true), (6, false), (6, true)] {
         let stores = unpack(&format!("cluster-held{version}.tar.gz"));
         let mut cluster = start_held(&last, stores.path(), 3).await;
         cluster.await_healthy().await;
-        await_upgrade(&cluster[0], version, "held").await;
+        await_upgrade(&cluster[0], MINIMUM - 1, "held").await;
         // The leader keeps its quorum, so the new release cannot win an election.
         let leader = cluster.meta_leader(0).await;
         let new = (leader + 1) % 3;
         cluster[new].stop().await;
         cluster[new].restart_as(&myelin()).await;
         if is_killed {
-            await_first_log(&cluster, "cluster version 6 is finalized").await;
+            await_first_log(&cluster, "cluster version 7 is finalized").await;
             cluster.kill_all().await;
             for at in 0..3 {
                 cluster[at].restart().await;
@@ -186,9 +204,7 @@ async fn long_a_leader_of_the_last_release_grants_the_minimum_and_can_still_be_r
         await_upgrade(&cluster[leader], MINIMUM, "finalized").await;
         assert_whole(&cluster).await;
         if version == 3 {
-            // The last release forgets where its own sources began if it is killed before they have logged that.
-            assert_not_copied_again(&cluster, &Vec::from_iter((0..3).filter(|at| *at == new || !is_killed)))
-                .await;
+            assert_not_copied_again(&cluster).await;
         }
 
         cluster.upgrade([new], &last).await;
@@ -266,21 +282,15 @@ async fn stores_of_version_5_keep_their_held_back_messages_and_take_a_fairness_k
 }
 
 #[tokio::test]
-async fn stores_of_version_6_open_whole_and_get_final_logs_once_finalized() {
+async fn stores_of_version_6_open_whole_and_get_final_logs() {
     let stores = unpack("cluster-version6.tar.gz");
     let mut cluster = start_held(&myelin(), stores.path(), 3).await;
-    for (version, state) in [(MINIMUM, "held"), (LATEST, "finalized")] {
-        cluster.await_healthy().await;
-        if version == LATEST {
-            cluster.try_system_api(0, "META.UPGRADE.FINALIZE", &Value::Null).await.unwrap();
-        }
-        await_upgrade(&cluster[2], version, state).await;
-        assert_whole(&cluster).await;
-        cluster.await_replicas(0, "CACHE").await;
-        cluster[2].stop().await;
-        assert_eq!(stores.path().join("n2/jetstream/final-logs").exists(), version == LATEST);
-        cluster[2].restart().await;
-    }
+    cluster.await_healthy().await;
+    await_upgrade(&cluster[2], MINIMUM, "held").await;
+    assert_whole(&cluster).await;
+    cluster.await_replicas(0, "CACHE").await;
+    cluster[2].stop().await;
+    assert!(stores.path().join("n2/jetstream/final-logs").exists());
 }
 
 #[tokio::test]
@@ -291,7 +301,7 @@ async fn a_single_server_finalizes_after_its_time_or_a_reload_and_for_good() {
         let mut server = Builder::new(&myelin()).config(config("never")).monitoring().start().await;
         await_upgrade(&server, MINIMUM, "held").await;
         assert!(server.get("/metrics").await.body.lines().any(|line| {
-            line.split(['{', ' ']).next() == Some("myelin_jetstream_cluster_version") && line.ends_with(" 6")
+            line.split(['{', ' ']).next() == Some("myelin_jetstream_cluster_version") && line.ends_with(" 7")
         }));
         if is_reloaded {
             let error = server.reload(&config("soon")).await.unwrap_err();
@@ -326,7 +336,7 @@ async fn a_checkpoint_of_an_old_store_records_a_loss() {
 #[tokio::test]
 async fn a_source_from_before_version_4_copies_nothing_again_if_its_first_start_is_killed() {
     let mut server = Builder::new(&myelin()).config(CONFIG).monitoring().start().await;
-    for moment in ["Starting JetStream", "cluster version 6 is finalized", "Server is ready"] {
+    for moment in ["Starting JetStream", "cluster version 7 is finalized", "Server is ready"] {
         let store = unpack("source-without-position.tar.gz");
         server.kill().await;
         server.write_config(&config(store.path(), "", "never"));

@@ -92,7 +92,7 @@ fn every_field_of_a_consumer_is_generated_or_has_a_reason() {
             "a new leader starts the turns afresh, so the order may differ; the simulator generates it",
         ),
         ("key_rules", "they need a fairness key; the simulator generates them"),
-        ("nak_policy", "neither nats-server nor the last release has it; the simulator generates it"),
+        ("nak_policy", "its delays would outlast a run; the simulator generates it"),
         ("direct", "only mirrors and sources set it"),
         ("sourcing", "only mirrors and sources set it"),
     ];

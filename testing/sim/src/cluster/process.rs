@@ -176,7 +176,6 @@ impl Process {
                 self.engine.serve();
                 self.phase = Phase::Serving;
                 let mut world = self.host.world.lock();
-                world.planted.alter_accounts(&self.engine);
                 world.endpoints[self.host.server].id = Some(self.engine.config().server_id.as_str().into());
                 world.announce_routes();
             }

@@ -73,11 +73,6 @@ impl Options {
     pub(crate) fn fit_to_stream(&mut self, is_work_queue: bool) {
         self.rules.iter_mut().for_each(|rule| rule.backlog = rule.backlog.filter(|_| is_work_queue));
     }
-
-    /// Whether it needs cluster version 7.
-    pub(crate) fn is_new(&self) -> bool {
-        !self.rules.is_empty() || self.has_backoff
-    }
 }
 
 impl Updates {
@@ -94,20 +89,11 @@ impl Updates {
         }
     }
 
-    /// The update has certainly had no effect.
-    pub(crate) fn forget(&mut self, operation: u64) {
-        self.0.remove(&operation);
-    }
-
     /// These options are confirmed, and no earlier request is still on its way.
     pub(crate) fn replace_all(&mut self, operation: u64, options: Options, sent_at: u64, now: u64) {
         self.0.values_mut().for_each(|own| own.replaced_at = own.replaced_at.min(now));
         self.send(operation, options, sent_at);
         self.confirm(operation, now);
-    }
-
-    pub(crate) fn options(&self, operation: u64) -> Option<&Options> {
-        self.0.get(&operation).map(|own| &own.options)
     }
 
     pub(crate) fn last(&self) -> Options {

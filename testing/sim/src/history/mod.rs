@@ -26,4 +26,4 @@ pub(crate) use restore_points::{Promise, RestorePoints};
 pub(crate) use stream::{
     Batch, FIRED, Published, Purge, STAMP, StreamHistory, check_stamp, operation_of, stamp_of,
 };
-pub(crate) use tenants::{BACKOFF, Call, NOT_FINALIZED, Tenants};
+pub(crate) use tenants::{BACKOFF, Call, Tenants};

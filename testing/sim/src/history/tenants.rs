@@ -17,10 +17,9 @@ use crate::time::{Clock, MILLISECOND, NEVER};
 
 /// The consumer's `backoff`, while it has the NAK policy.
 pub(crate) const BACKOFF: [u64; 2] = [300 * MILLISECOND, 900 * MILLISECOND];
-pub(crate) const NOT_FINALIZED: u64 = 20_005;
 const BACKLOG_FULL: u64 = 20_013;
 /// After these errors, a request has certainly cancelled nothing.
-const JOB_REQUEST_REFUSALS: [u64; 3] = [NOT_FINALIZED, 20_014, 20_015];
+const JOB_REQUEST_REFUSALS: [u64; 2] = [20_014, 20_015];
 
 /// A request whose answer matters.
 #[derive(Debug, Clone)]
@@ -84,8 +83,6 @@ pub(crate) struct Tenants {
     pub(crate) is_replicated: bool,
     pub(crate) is_work_queue: bool,
     pub(crate) ack_wait: u64,
-    /// The cluster version certainly lacks key rules.
-    pub(crate) is_old: bool,
     /// Most servers have lost their stores, which ends every promise.
     pub(crate) may_lose_data: bool,
     pub(crate) updates: Updates,
@@ -158,18 +155,8 @@ impl Tenants {
             }
             (Call::Publish, None) => return self.receive_ack(operation, answer["seq"].as_u64()),
             (Call::Publish, Some(BACKLOG_FULL)) => return self.receive_refusal(operation, &answer["error"]),
-            (Call::Update, None) => {
-                let is_new = self.updates.options(operation).is_some_and(Options::is_new);
-                ensure!(
-                    !(is_new && self.is_old),
-                    Ungated,
-                    "the cluster version before key rules accepts {answer}"
-                );
-                self.updates.confirm(operation, clock.now);
-            }
-            (Call::Update, Some(NOT_FINALIZED)) => self.updates.forget(operation),
+            (Call::Update, None) => self.updates.confirm(operation, clock.now),
             (Call::Jobs(action, key, query), None) => {
-                ensure!(!self.is_old, Ungated, "the cluster version before job requests answers {answer}");
                 let page = serde_json::from_value(answer)
                     .map_err(|error| violation!(Content, "answer {operation}: {error}"))?;
                 self.check_page(key, &page)?;

@@ -7,8 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
-use engine::Engine;
-use jetstream::limits::Limits;
 use store::disk::Disk;
 use store::disk::fault::FaultDisk;
 
@@ -52,8 +50,6 @@ pub enum Plant {
     ReadsCached,
     /// The host does not pass the account's limits to the engine.
     LimitsIgnored,
-    /// The host tells streams that the latest cluster version is active, so that none of their commands is gated.
-    VersionUngated,
     /// The host's wall clock is a day ahead, on all servers.
     ClocksAhead,
     /// The host reports a route as closed while replication data is queued on it.
@@ -108,13 +104,6 @@ impl Planted {
             _ => return Arc::new(inner),
         };
         Arc::new(BrokenDisk { inner, defect, is_active: Arc::new(true.into()) })
-    }
-
-    pub(crate) fn alter_accounts(&self, engine: &Engine) {
-        for account in engine.directory().accounts().iter().filter(|_| self.is(Plant::VersionUngated)) {
-            let limits = Limits { cluster_version: Arc::default(), ..Limits::clone(&account.limits.load()) };
-            account.limits.store(limits.into());
-        }
     }
 
     pub(crate) fn alter_message(&mut self, message: &mut Message) {

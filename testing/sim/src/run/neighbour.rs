@@ -88,25 +88,26 @@ impl Run {
 
     /// Repeats a request until it succeeds, or its stream does not exist.
     pub(super) fn ask_as_neighbour(&mut self, path: &str, body: impl ToString) -> Checked<Value> {
-        ask_until(self, path, body, STREAM_NOT_FOUND)
-    }
-}
-
-/// Repeats a request of the second account until it succeeds, or gets this error.
-pub(super) fn ask_until(run: &mut Run, path: &str, body: impl ToString, error: u64) -> Checked<Value> {
-    let (deadline, mut pause) = (run.cluster.clock().now + TIME_MAX, 5 * MILLISECOND);
-    loop {
-        run.start_all()?;
-        let operation = run.clients.administer(NEIGHBOUR, path, body.to_string());
-        run.advance(pause)?;
-        match run.clients.answers.remove(&operation) {
-            Some(answer) if answer["error"].is_null() || answer["error"]["err_code"] == error => {
-                return Ok(answer);
+        let (deadline, mut pause) = (self.cluster.clock().now + TIME_MAX, 5 * MILLISECOND);
+        loop {
+            self.start_all()?;
+            let operation = self.clients.administer(NEIGHBOUR, path, body.to_string());
+            self.advance(pause)?;
+            match self.clients.answers.remove(&operation) {
+                Some(answer)
+                    if answer["error"].is_null() || answer["error"]["err_code"] == STREAM_NOT_FOUND =>
+                {
+                    return Ok(answer);
+                }
+                other => {
+                    ensure!(
+                        self.cluster.clock().now < deadline,
+                        Stuck,
+                        "the neighbour's {path} gets {other:?}"
+                    )
+                }
             }
-            other => {
-                ensure!(run.cluster.clock().now < deadline, Stuck, "the neighbour's {path} gets {other:?}")
-            }
+            pause = SECOND.min(2 * pause);
         }
-        pause = SECOND.min(2 * pause);
     }
 }

@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::jetstream::job_requests::{Action, Page, Query};
-use jetstream::Feature;
 use serde_json::json;
 
-use super::neighbour::{POLL_INTERVAL, REPLICAS, TIME_MAX, ask_until};
+use super::neighbour::{POLL_INTERVAL, REPLICAS, TIME_MAX};
 use super::state::Run;
-use crate::history::{KeyRule, NOT_FINALIZED, Options, Rate, Tenants};
+use crate::history::{KeyRule, Options, Rate, Tenants};
 use crate::rule::{Checked, ensure};
 use crate::time::{MILLISECOND, SECOND};
 use crate::workload::{QUEUE, SHARED, TENANTS, shared_consumer, some_options};
@@ -37,32 +36,19 @@ pub(super) fn open(run: &mut Run) -> Checked {
     let mut tenants = Tenants::default();
     (tenants.is_replicated, tenants.is_work_queue) = (replicas > 1, retention == "workqueue");
     tenants.ack_wait = run.random.choose([500, 3000, 10_000]) * MILLISECOND;
-    tenants.is_old = run.version < Feature::KeyRules.since() && !run.may_be_finalized;
     run.clients.tenants = Some(tenants);
     let options = some_options(&mut run.random);
-    configure(run, options).map(drop)
+    configure(run, options)
 }
 
-/// Before the finalization, the consumer gets only the fairness key. Returns false then.
-fn configure(run: &mut Run, mut options: Options) -> Checked<bool> {
-    let Some(&Tenants { ack_wait, is_old, is_work_queue, .. }) = run.clients.tenants.as_ref() else {
-        return Ok(false);
+fn configure(run: &mut Run, mut options: Options) -> Checked {
+    let Some(&Tenants { ack_wait, is_work_queue, .. }) = run.clients.tenants.as_ref() else {
+        return Ok(());
     };
     options.fit_to_stream(is_work_queue);
     let (path, sent_at) = (format!("CONSUMER.CREATE.{QUEUE}.{SHARED}"), run.cluster.clock().now);
-    let answer = ask_until(run, &path, shared_consumer(&options, ack_wait), NOT_FINALIZED)?;
-    if answer["error"].is_null() {
-        ensure!(
-            !(is_old && options.is_new()),
-            Ungated,
-            "the cluster version before key rules accepts {answer}"
-        );
-    } else {
-        ensure!(run.version < Feature::KeyRules.since(), Ungated, "the latest version answers {answer}");
-        run.note("options refused before a finalization", 0);
-        options = Options { is_fair: true, ..Options::default() };
-        run.ask_as_neighbour(&path, shared_consumer(&options, ack_wait))?;
-    }
+    let answer = run.ask_as_neighbour(&path, shared_consumer(&options, ack_wait))?;
+    ensure!(answer["error"].is_null(), Stuck, "the shared consumer's options get {answer}");
     // The repetitions of the request end.
     run.advance(SECOND)?;
     let (operation, now) = (run.clients.last_operation, run.cluster.clock().now);
@@ -70,16 +56,15 @@ fn configure(run: &mut Run, mut options: Options) -> Checked<bool> {
         .tenants
         .iter_mut()
         .for_each(|own| own.updates.replace_all(operation, options.clone(), sent_at, now));
-    Ok(answer["error"].is_null())
+    Ok(())
 }
 
 /// Checks the list of jobs, and that every key can still publish and finish jobs. Then deletes the queue.
 pub(super) fn close(run: &mut Run) -> Checked {
     if run.clients.tenants.as_ref().is_some_and(|own| !own.may_lose_data) {
         let options = Options { is_fair: true, rules: vec![LAST_RULE], ..Options::default() };
-        if configure(run, options)? {
-            check_job_list(run)?;
-        }
+        configure(run, options)?;
+        check_job_list(run)?;
         drain(run)?;
     }
     let Some(tenants) = run.clients.tenants.take() else { return Ok(()) };

@@ -40,7 +40,6 @@ impl Run {
             return NOTHING;
         }
         self.may_be_finalized = true;
-        self.clients.tenants.iter_mut().for_each(|own| own.is_old = false);
         self.cluster.servers.iter_mut().for_each(|server| server.supported_version = ClusterVersion::LATEST);
         self.clients.administer(SYSTEM_ACCOUNT, "META.UPGRADE.FINALIZE", "");
         "requests to finalize"

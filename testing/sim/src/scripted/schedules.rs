@@ -1,6 +1,5 @@
 //! Schedules on interest streams, and after the clocks have been wrong for a moment.
 
-use jetstream::Feature;
 use serde_json::{Value, json};
 
 use super::testbed::Testbed;
@@ -100,13 +99,4 @@ fn an_interest_stream_keeps_a_schedule_until_it_fires_or_is_cancelled() {
     assert_eq!(subjects(&mut bed), ["S.fires"]);
     bed.run_for(60 * SECOND);
     assert_eq!(subjects(&mut bed), ["S.job"]);
-}
-
-#[test]
-fn before_finalization_an_interest_stream_refuses_a_schedule_that_it_would_drop() {
-    let mut bed = Testbed::upgraded_without(Feature::KeptSchedules);
-    create_interest_stream(&mut bed);
-    assert_eq!(delay(&mut bed, "S.unread")["error"]["err_code"], 20_005);
-    create_consumer(&mut bed, "plans", "S.read");
-    assert_eq!(delay(&mut bed, "S.read")["seq"], 1);
 }

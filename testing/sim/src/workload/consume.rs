@@ -39,7 +39,7 @@ impl Clients {
     fn configure_consumer(&mut self, stream: &str, name: &str, action: &str, request: Request) {
         let filters = configs::filters(stream, &mut self.random);
         let fairness_key = configs::fairness_key(self.consumer(stream, name).kind, &mut self.random);
-        let has_rules = self.tenants.as_ref().is_some_and(|own| !own.is_old) && !fairness_key.is_empty();
+        let has_rules = self.tenants.is_some() && !fairness_key.is_empty();
         // These histories expect no refused publish.
         let rule = has_rules.then(|| KeyRule { backlog: None, ..some_rule(">", &mut self.random) });
         let consumer = self.consumer(stream, name);

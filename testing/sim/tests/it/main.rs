@@ -56,7 +56,6 @@ fn the_engine_keeps_its_promises() {
             "cancelled jobs",
             "cancelled keys",
             "pages of one key",
-            "options refused before a finalization",
             "audits after a finalization",
             "missing volumes on most servers",
         ],

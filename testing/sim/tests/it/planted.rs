@@ -175,11 +175,6 @@ fn requests_for_the_wrong_key_show_and_cancel_its_jobs() {
 }
 
 #[test]
-fn key_rules_before_their_cluster_version_are_noticed() {
-    assert_found(1, Plant::VersionUngated, Rule::Ungated);
-}
-
-#[test]
 fn altered_payloads_are_noticed() {
     assert_found(1, Plant::BodyAltered(":xx", ":xy"), Rule::Content);
 }
@@ -207,12 +202,6 @@ fn ignored_account_limits_are_noticed() {
 #[test]
 fn timestamps_in_the_future_are_noticed() {
     assert_found(1, Plant::ClocksAhead, Rule::WrongTime);
-}
-
-#[test]
-#[cfg(debug_assertions)]
-fn a_command_before_its_cluster_version_is_noticed() {
-    assert_found(1, Plant::VersionUngated, Rule::Panic);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use api::jetstream::request::{MsgDelete, MsgGet, Purge, StreamInfoDetails};
 use api::jetstream::response::{self, Paged, SUBJECTS_LIMIT};
 use api::jetstream::staging::{Import, Imported, is_staged};
 use api::jetstream::stream::{StreamAlternate, StreamConfig, StreamInfo};
-use jetstream::{Feature, Request, Response};
+use jetstream::{Request, Response};
 use multiraft::{GroupId, NodeId};
 
 use super::context::{Ctx, plain_info};
@@ -278,10 +278,6 @@ pub(super) fn import(ctx: Ctx, outgoing: &mut Outgoing, name: &str) {
     let body = serde_json::from_slice::<Box<Import>>(&ctx.request.message.payload);
     let body = body.map_err(|error| ErrorCode::INVALID_JSON.because(error));
     let checked = body.and_then(|import| {
-        // A dry run of a migration asks for this before the stream exists.
-        if matches!(*import, Import::JobRecord(_)) {
-            ctx.shared.cluster_version().require(Feature::JobRecords, "the import of a job record")?;
-        }
         let stream = ctx.stream(name)?;
         let Import::Consumer(consumer) = &*import else { return Ok((import, stream, None)) };
         let pending = dead_letter_cycles::check_consumer(&ctx.request.account, name, &consumer.config)?;

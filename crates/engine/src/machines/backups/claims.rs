@@ -12,7 +12,6 @@ use std::time::Duration;
 use backup::{Claim, ClusterId, Error};
 use futures::FutureExt as _;
 use futures::task::AtomicWaker;
-use jetstream::Feature;
 
 use super::context::{ClaimListing, Context};
 use super::engine_calls::change;
@@ -27,10 +26,6 @@ const DELETE_BATCH: usize = 16;
 /// How long a listing is trusted, and the shortest time between two claims.
 fn period(cx: &Context) -> Duration {
     cx.settings.interval.min(PERIOD_MAX)
-}
-
-fn is_active(cx: &Context) -> bool {
-    cx.shared.cluster_version().allows(Feature::BackupClaims)
 }
 
 fn own_claim(cx: &Context) -> BackupClaim {
@@ -53,17 +48,12 @@ fn request_renewal(cx: &Context) {
 /// Fails unless the server may write to the directory. The meta leader then makes a new claim.
 pub(super) async fn before_write(cx: &Context) -> Result<(), Error> {
     check(cx).await?;
-    if is_active(cx) {
-        request_renewal(cx);
-    }
+    request_renewal(cx);
     Ok(())
 }
 
 /// Fails unless the directory is this cluster's, so that the server may delete there.
 pub(super) async fn check(cx: &Context) -> Result<(), Error> {
-    if !is_active(cx) {
-        return Ok(());
-    }
     // The copy of a single volume could never make a claim that gives it away.
     if cx.shared.config.clustered && !cx.was_uncontested.get() && !cx.shared.cluster.load().is_registered {
         let reason = "the server has not joined its cluster since it started, so it may run on a copy of a volume; \
@@ -140,7 +130,7 @@ impl Claimant {
             let renews = std::future::poll_fn(|task| {
                 self.waker.register(task.waker());
                 let (renews, checks) = (self.wants_renewal.take(), self.wants_check.take());
-                if (renews || checks) && is_active(cx) { Poll::Ready(renews) } else { Poll::Pending }
+                if renews || checks { Poll::Ready(renews) } else { Poll::Pending }
             })
             .await;
             let result = update(cx, renews).await;
@@ -230,7 +220,7 @@ pub(super) async fn check_source(
     is_default: bool,
 ) -> Result<(), Error> {
     let url = |id: ClusterId| cluster.repository.url(&id.to_string());
-    let listed = if is_active(cx) { cluster.claims().await? } else { Vec::new() };
+    let listed = cluster.claims().await?;
     if is_contested(cx, &listed) {
         request_renewal(cx);
         return Err(Error::Unclaimed(format!(

@@ -9,7 +9,6 @@ use api::jetstream::advisory::Action;
 use api::jetstream::metadata::{REQUIRED_LEVEL, copy_read_only_entries};
 use api::jetstream::request::{StreamMove, StreamRequest};
 use api::jetstream::stream::{Storage, StreamConfig, seal, unsealed};
-use jetstream::Feature;
 use jetstream::source::keep_consumer_names;
 use multiraft::NodeId;
 
@@ -140,9 +139,7 @@ impl Planner<'_> {
                  remove the offline servers first"
             )));
         }
-        let is_offline =
-            !self.view.is_online(node) && self.shared.cluster_version().allows(Feature::OfflineRemovals);
-        let removal = Command::RemoveServer { node, at: self.now, is_offline };
+        let removal = Command::RemoveServer { node, at: self.now, is_offline: !self.view.is_online(node) };
         Ok(Decision { commands: vec![removal], ..Decision::default() })
     }
 

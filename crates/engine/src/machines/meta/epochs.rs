@@ -52,8 +52,8 @@ impl<'a> Census<'a> {
                 went_offline.map(|since| cx.now.wall.saturating_sub(cx.now.monotonic.saturating_sub(since)));
             match (servers.get(id.node()).map(|server| (server.state, server.is_given_up)), went_offline) {
                 (Some((ServerState::Replaced, _)) | None, _) => {}
-                // The removal of a running server asks to move its streams, and gives up none. Before finalization,
-                // only the meta leader that removed a server knows whether it ran.
+                // The removal of a running server asks to move its streams, and gives up none. A removal from before
+                // cluster version 7 records only its time.
                 (Some((ServerState::Removed(at), is_given_up)), Some(time))
                     if is_given_up || time.0 <= at =>
                 {

@@ -534,9 +534,6 @@ impl Meta {
         if have_servers_changed || activated.is_some() || backup != group.catalogue.backup {
             self.publish_view();
         }
-        if activated.is_some() {
-            self.cx.shared.mailboxes.post_to_shards(|| ShardInput::VersionChanged);
-        }
         self.member.with_streams(&self.cx, |streams, desired| streams.reconcile(desired, changed));
         if activated.is_some() {
             self.member.with_streams(&self.cx, Streams::sweep_orphans);

@@ -149,10 +149,6 @@ impl Shard {
             ShardInput::ServingChanged => {
                 replicas.for_each(|replica| replica.local.stage() == Stage::Leading, Replica::update_serving);
             }
-            ShardInput::VersionChanged => {
-                replicas
-                    .for_each(|replica| replica.local.is_serving(), |replica, cx| replica.local.touch(cx));
-            }
             ShardInput::Settle(account, respond) => {
                 input::settle_account(replicas, account.as_deref(), respond)
             }
@@ -363,7 +359,7 @@ impl Shard {
         let cx = &self.replicas.cx;
         let record = |own: &Replica| Some(final_logs::Record::new(&own.local.asset, own.final_log(cx)?));
         let records = Vec::from_iter(self.replicas.iter().filter_map(record));
-        if records.is_empty() || !cx.shared.cluster_version().allows(jetstream::Feature::FinalLogs) {
+        if records.is_empty() {
             return;
         }
         let (shared, resources, running) = (Arc::clone(&cx.shared), Arc::clone(&cx.resources), Arc::new(()));

@@ -106,8 +106,10 @@ impl Body {
                 | ApiFrame::Counts(_) => None,
             },
             Self::Backup(frame) => match **frame {
-                BackupFrame::Poll(_) | BackupFrame::Report(_) | BackupFrame::Loss => None,
-                BackupFrame::RenewClaim => Some(Feature::BackupClaims),
+                BackupFrame::Poll(_)
+                | BackupFrame::Report(_)
+                | BackupFrame::Loss
+                | BackupFrame::RenewClaim => None,
             },
         }
     }

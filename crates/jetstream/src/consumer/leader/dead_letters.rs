@@ -10,9 +10,8 @@
 //! removed nothing for it. The reply subject is the job's ack subject with [`NO_DELIVERY`], on which nothing else counts,
 //! so a subscriber that answers ends no job.
 //!
-//! nats-server and earlier releases would store a letter unchecked, and again after each duplicate window. The letter
-//! therefore also expects a stream that cannot exist, which only they object to. Before [`Feature::CheckedLetters`], a
-//! server of the same cluster may be such a release, so its plain ack has to do.
+//! nats-server would store a letter unchecked, and again after each duplicate window. The letter therefore also expects a
+//! stream that cannot exist, which only nats-server objects to.
 //!
 //! A `+TERM` gets neither a dead letter nor a confirmation if the consumer has forgotten the delivery and its
 //! filter no longer matches. For example, a crash loses the delivery of `orders.old`, and the filter changes
@@ -31,7 +30,6 @@ use store::stream::Message;
 use super::ack_subjects::AckSubjects;
 use super::advisory;
 use super::working::WorkingCopy;
-use crate::Feature;
 use crate::clock::api_time;
 use crate::consumer::context::Context;
 use crate::consumer::state::agenda::Agenda;
@@ -138,13 +136,12 @@ impl DeadLetterQueue {
         body: &[u8],
     ) {
         let answer: PubAck = serde_json::from_slice(body).unwrap_or_default();
-        let is_confirmed = answer.kept || !ctx.outside.cluster_version().allows(Feature::CheckedLetters);
         match answer.error {
             Some(error) => {
                 let text = match error.description.as_str() {
                     _ if ErrorCode::STREAM_NOT_MATCH.is(&error) => format!(
-                        "the server of stream {:.255?} cannot confirm that it keeps dead letters; upgrade it to \
-                         this release of Myelin, or store the letters here and let that stream source them",
+                        "the server of stream {:.255?} cannot confirm that it keeps dead letters; store the letters \
+                         here, and let that stream source them",
                         answer.stream
                     ),
                     "" => format!("refused with code {}", error.code),
@@ -152,7 +149,7 @@ impl DeadLetterQueue {
                 };
                 self.fail(ctx, working, sequence, &text, RETRY);
             }
-            None if answer.stream.is_empty() || answer.seq == 0 || !is_confirmed => {
+            None if answer.stream.is_empty() || answer.seq == 0 || !answer.kept => {
                 // The response is not from the letter's stream, so keep waiting.
             }
             None => {
@@ -274,9 +271,7 @@ fn dead_letter_headers(
 fn with_conditions(ctx: &Context<'_>, letter: &[u8]) -> Bytes {
     let mut built = Builder::from(letter, 64);
     built.line(durability::HEADER, Durability::of(&ctx.facts.config).encode().as_bytes());
-    if ctx.outside.cluster_version().allows(Feature::CheckedLetters) {
-        built.line(headers::EXPECTED_STREAM, b"*");
-    }
+    built.line(headers::EXPECTED_STREAM, b"*");
     built.finish().into()
 }
 

@@ -2,14 +2,12 @@
 
 use super::chunk::{BITMAP_BYTES, CHUNK_BITS, CHUNK_OVERHEAD_BYTES};
 use super::sequences::Sequences;
-use crate::limits::Limits;
-use crate::version::Feature;
 
 /// The store keeps the encoded list of the last checkpoint, and copies it four times to write the next one. A start
 /// needs up to twice as much, which the reserves of the memory budget cover.
 const ENCODED_COPIES: u64 = 5;
 
-/// Checkpoints save more initial values as runs, from cluster version 7 on.
+/// Checkpoints save more initial values as runs.
 pub(crate) const INITIAL_LISTED_MAX: usize = 128;
 
 /// The usual size of an encoded run.
@@ -25,12 +23,11 @@ pub(crate) struct Size {
 }
 
 impl Size {
-    /// In the encoding that this cluster gives it.
-    pub(crate) fn of(limits: &Limits, list: &Sequences) -> Self {
+    /// In the encoding that a checkpoint gives it.
+    pub(crate) fn of(list: &Sequences) -> Self {
         let [chunks, runs] = list.chunks_and_runs().map(|own| own as u64);
         let size = Self::listed(list.bytes() as u64, list.len() as u64, chunks);
-        let has_runs =
-            list.len() > INITIAL_LISTED_MAX && limits.cluster_version.get().allows(Feature::PassedJobs);
+        let has_runs = list.len() > INITIAL_LISTED_MAX;
         if has_runs { Self { encoded: size.encoded.min(RUN_BYTES * (runs + chunks)), ..size } } else { size }
     }
 
@@ -59,21 +56,19 @@ mod tests {
     use codec::Put;
 
     use super::*;
-    use crate::version::ClusterVersion;
 
     #[test]
     fn the_size_of_a_list_is_bounded_at_any_density() {
-        let limits = Limits::default();
-        for gap in [1, 5, 17, 127, 128, 16_384, 65_536, 1 << 30] {
-            let list = Sequences::from_iter((1..=20_000).map(|number| number * gap)).compacted();
-            let (mut listed, mut runs) = (Vec::new(), Vec::new());
-            list.iter().for_each(|_| listed.put_varint(gap));
-            list.encode_runs(&mut runs);
-            for (version, encoded) in
-                [(ClusterVersion::LATEST.minimum(), listed), (ClusterVersion::LATEST, runs)]
-            {
-                limits.cluster_version.set(version);
-                let (size, bound) = (Size::of(&limits, &list), Size::at_most(20_000, 20_000 * gap));
+        for members in [INITIAL_LISTED_MAX as u64, 20_000] {
+            for gap in [1, 5, 17, 127, 128, 16_384, 65_536, 1 << 30] {
+                let list = Sequences::from_iter((1..=members).map(|number| number * gap)).compacted();
+                let mut encoded = Vec::new();
+                if list.len() > INITIAL_LISTED_MAX {
+                    list.encode_runs(&mut encoded);
+                } else {
+                    list.iter().for_each(|_| encoded.put_varint(gap));
+                }
+                let (size, bound) = (Size::of(&list), Size::at_most(members, members * gap));
                 assert!(size.memory <= bound.memory, "{gap}: {size:?} {bound:?}");
                 assert!((encoded.len() as u64..=bound.encoded).contains(&size.encoded), "{gap}: {size:?}");
             }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::consumer::{
-    Admission, ConsumerAction, ConsumerConfig, DeliverPolicy, Extension, StreamView, admit, upgrade_sourcing,
+    Admission, ConsumerAction, ConsumerConfig, DeliverPolicy, StreamView, admit, upgrade_sourcing,
 };
 use api::jetstream::limits::{AccountLimits, ServerLimits, tier_name};
 use api::jetstream::stream::{Retention, StreamConfig};
@@ -19,7 +19,6 @@ use store::Timestamp;
 use super::pending::PendingCommand;
 use super::proposer::Proposer;
 use super::watchers::{Plan, Watchers, check_listing};
-use crate::Feature;
 use crate::command::Command;
 use crate::consumer::Consumer;
 use crate::limits::{self, Limits};
@@ -321,9 +320,6 @@ fn admit_beside(
     };
     let admission = admit(config, action, view, pedantic)?;
     let (limits, Admission::Create(new) | Admission::Update(new)) = (outside.limits(), &admission);
-    for option in [Extension::KeyRules, Extension::NakPolicy].into_iter().filter(|own| own.is_set(new)) {
-        outside.cluster_version().require(Feature::KeyRules, option.field())?;
-    }
     let old = consumers.find(new.effective_name()).and_then(|id| consumers.get(id));
     limits.check_config(
         limits.account_usage.consumers().max(0) as usize,

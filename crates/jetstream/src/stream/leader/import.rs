@@ -17,7 +17,6 @@ use super::import_parts::ImportParts;
 use super::proposer::{Proposer, set_schedule_traits};
 use super::validate::{self, HEADER_BYTES_MAX, Timers, View};
 use super::watchers::check_listing;
-use crate::Feature;
 use crate::clock::timestamp;
 use crate::command::{Command, Store, Traits, is_storable_subject};
 use crate::headers::{Known, SCHEDULE_END};
@@ -143,7 +142,6 @@ fn check_message(message: &StoredMessage, previous: u64, payload_max: usize) -> 
 }
 
 fn check_job_record(ctx: &Context<'_>, record: &[u8]) -> Result<(), ApiError> {
-    ctx.env.outside.cluster_version().require(Feature::JobRecords, "the import of a job record")?;
     if ctx.state.config().retention != Retention::WorkQueue {
         return Err(refused("only a work queue has a job record"));
     }

@@ -9,7 +9,6 @@ use api::error::jetstream::ErrorCode;
 use super::pending::PendingCommand;
 use super::proposer::Proposer;
 use super::validate::staged_error;
-use crate::Feature;
 use crate::consumer::JobQuery;
 use crate::request::{JobRequest, Response, Token};
 use crate::stream::context::Context;
@@ -35,8 +34,6 @@ impl JobQueries {
 
     pub(super) fn begin(&mut self, ctx: &mut Context<'_>, token: Token, request: JobRequest) {
         let begun = find_consumer(&ctx.state, &request.consumer).and_then(|id| {
-            // The last release would let a request enter without the check of its deny rules.
-            ctx.env.outside.cluster_version().require(Feature::KeyRules, "CONSUMER.JOBS")?;
             if ctx.state.rules.is_staged {
                 return Err(staged_error());
             } else if self.0.len() >= WAITING_MAX {

@@ -18,7 +18,6 @@ use super::pending::{PendingCommand, PendingCommands, PendingMessage};
 use super::pub_ack::{Ack, FastAck, PubAcks};
 use super::tallies::Tallies;
 use super::validate::{Accepted, View};
-use crate::Feature;
 use crate::command::{Command, Rollup, Store, encode_expire, encode_store};
 use crate::consumer::Consumer;
 use crate::headers;
@@ -136,10 +135,7 @@ impl Proposer {
     /// Makes a work queue record its jobs, before the consumer of a mirror or source can keep or remove any, and before a
     /// worker gives up a filter.
     pub(super) fn propose_job_record(&mut self, ctx: &mut Context<'_>) {
-        if ctx.state.lacks_job_record()
-            && ctx.env.outside.cluster_version().allows(Feature::JobRecords)
-            && !std::mem::replace(&mut self.has_proposed_job_record, true)
-        {
+        if ctx.state.lacks_job_record() && !std::mem::replace(&mut self.has_proposed_job_record, true) {
             self.propose(ctx, &Command::RecordJobs, PendingCommand::Background);
         }
     }
@@ -417,8 +413,7 @@ pub(super) fn acks_early(state: &ReplicatedState) -> bool {
 #[inline]
 pub(super) fn set_schedule_traits(ctx: &Context<'_>, store: &mut Store<'_>) {
     store.traits.cancels_schedule = cancels_schedule(ctx, store);
-    store.traits.keeps_schedules =
-        store.traits.schedule && ctx.env.outside.cluster_version().allows(Feature::KeptSchedules);
+    store.traits.keeps_schedules = store.traits.schedule;
 }
 
 /// Whether the message must cancel a schedule on its subject. Only other schedules and their products do not.

@@ -73,7 +73,7 @@ impl Watchers {
             true => ctx.state.store.state().first_sequence.max(1),
             false => first_or_next(ctx, &listing),
         };
-        let size = is_complete.then(|| Size::of(ctx.limits(), &listing.found().compacted()));
+        let size = is_complete.then(|| Size::of(&listing.found().compacted()));
         let is_long = listing.is_long(ctx.limits());
         ctx.keep_last_values(listing);
         let Some(size) = size else { return Ok(None) };

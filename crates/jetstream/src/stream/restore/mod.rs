@@ -26,7 +26,6 @@ use super::leader::{Timers, admit_consumer, check_restored};
 use super::state::Notes;
 use super::state::{Advance, Consumers, Env, JobRecord};
 use super::ttl::Ttl;
-use crate::Feature;
 use crate::clock::timestamp;
 use crate::command::{STORED_SEQUENCE_MAX, is_storable_subject};
 use crate::consumer::{Consumer, DocumentError};
@@ -158,7 +157,7 @@ impl Restore {
             self.stream.state.store.skip_to(self.state.last_seq, time)?;
         }
         self.finish_consumers(outside)?;
-        self.finish_jobs(outside)?;
+        self.finish_jobs()?;
         self.finish_sources();
         self.stream.state.positions.add_baselines(std::mem::take(&mut self.extras.baselines));
         let restored = self.stream.state();
@@ -174,12 +173,9 @@ impl Restore {
     }
 
     /// Takes over the record of a work queue's jobs. Without one, the leader derives it from the workers.
-    fn finish_jobs(&mut self, outside: &dyn Outside) -> Result<(), RestoreError> {
+    fn finish_jobs(&mut self) -> Result<(), RestoreError> {
         let (state, jobs) = (&mut self.stream.state, &self.extras.jobs);
-        if !jobs.is_empty()
-            && state.lacks_job_record()
-            && outside.cluster_version().allows(Feature::JobRecords)
-        {
+        if !jobs.is_empty() && state.lacks_job_record() {
             let malformed = || RestoreError::Extras(serde::de::Error::custom("malformed record of jobs"));
             state.job_record =
                 Some(JobRecord::decode(jobs, state.store.state().last_sequence).ok_or_else(malformed)?);
@@ -220,7 +216,7 @@ impl Restore {
             let finished = consumers.call(&mut ctx, id, |consumer, ctx| {
                 consumer.finish_restore(ctx, self.initial_values.get(&id).copied())?;
                 // The list itself is a small part of its charge. The rest is allocated by the first checkpoint.
-                let (limits, bytes) = (ctx.outside.limits(), consumer.initial_bytes(ctx.outside.limits()));
+                let (limits, bytes) = (ctx.outside.limits(), consumer.initial_bytes());
                 if bytes > 0 && !limits.has_spare_memory(bytes) {
                     let reason =
                         "its initial values do not fit into memory; raise the memory limit and restart";
@@ -436,9 +432,7 @@ impl Restore {
             let is_active = listed.is_none_or(|listed| listed.contains_key(&sequence));
             if known.schedule.is_some() && stream.state.facts.config.allow_msg_schedules && is_active {
                 stream.state.schedules.insert(subject, sequence, headers, timestamp);
-                if outside.cluster_version().allows(Feature::KeptSchedules) {
-                    stream.state.keep_schedules();
-                }
+                stream.state.keep_schedules();
                 if let Some(listed) = listed {
                     stream.state.schedules.reschedule(subject, Timestamp(listed[&sequence]));
                 }

@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use api::jetstream::consumer::ConsumerConfig;
 use api::jetstream::stream::Retention;
-use jetstream::ClusterVersion;
 use jetstream::consumer::RemoveReason;
-use jetstream::outside::Outside;
 use store::stream::StreamStore;
 
 use crate::consumer::harness::{Entry, Harness, Replica, World};
@@ -176,16 +174,5 @@ fn a_wider_filter_does_not_reach_behind_the_jobs_that_have_run() {
         run.filter(0b11);
         run.drain();
         assert_eq!(run.finished, BTreeSet::from([2, 3, 4, 5]), "{config:?}");
-    }
-}
-
-#[test]
-fn the_checkpoint_keeps_its_version_until_the_upgrade_is_finalized() {
-    for (cluster, state) in [(6, 1), (7, 5)] {
-        let mut run = Run::new(1, Retention::WorkQueue, &fair());
-        run.queue.0.world.limits().cluster_version.set(ClusterVersion(cluster));
-        run.queue.publish("a.0", 3);
-        run.filter(0b10);
-        assert_eq!((run.queue.0.replica.state()[0], run.queue.subjects(3)), (state, String::new()));
     }
 }

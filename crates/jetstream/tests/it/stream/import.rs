@@ -2,10 +2,10 @@
 
 use api::jetstream::staging::Import;
 use api::jetstream::stream::{Storage, StreamConfig};
+use jetstream::Request;
 use jetstream::effect::Effect;
 use jetstream::limits::{AccountLimits, TierLimits};
 use jetstream::stream::backup;
-use jetstream::{ClusterVersion, Request};
 use serde_json::{Value, json};
 
 use crate::stream::harness::Bench;
@@ -87,16 +87,13 @@ fn import(bench: &mut Bench, import: Import) -> Result<(), String> {
 }
 
 #[test]
-fn only_a_work_queue_of_the_current_version_imports_a_valid_job_record() {
-    let (current, previous) = (ClusterVersion::LATEST, ClusterVersion::LATEST.minimum());
-    for (retention, version, record, refusal) in [
-        ("workqueue", current, Vec::new(), "the job record is malformed"),
-        ("workqueue", previous, job_record(), "finalize the upgrade"),
-        ("limits", current, job_record(), "only a work queue"),
+fn only_a_work_queue_imports_a_valid_job_record() {
+    for (retention, record, refusal) in [
+        ("workqueue", Vec::new(), "the job record is malformed"),
+        ("limits", job_record(), "only a work queue"),
     ] {
         let mut bench =
             Bench::with(&format!(r#""retention":"{retention}","metadata":{{"_myelin.staged":"1"}}"#));
-        bench.world.limits.cluster_version.set(version);
         let error = import(&mut bench, Import::JobRecord(record)).unwrap_err();
         assert!(error.contains(refusal), "{error}");
     }

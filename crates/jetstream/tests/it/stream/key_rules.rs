@@ -6,9 +6,9 @@ use api::jetstream::health::Kind;
 use api::jetstream::job_requests::{Action, Hold};
 use api::jetstream::request::Purge;
 use bytes::Bytes;
+use jetstream::Request;
 use jetstream::effect::Effect;
 use jetstream::stream::Input;
-use jetstream::{ClusterVersion, Request};
 use serde_json::json;
 
 use crate::stream::harness::block;
@@ -432,16 +432,4 @@ fn with_its_policy_a_plain_nak_waits_for_backoff_and_ack_wait_bounds_the_attempt
     let jobs = queue.fetch(1);
     queue.answer(&jobs, "-NAK");
     assert_eq!(queue.fetch(1).len(), 1, "without the policy, it is redelivered at once");
-}
-
-#[test]
-fn both_options_and_job_requests_wait_for_the_finalization() {
-    for settings in
-        [json!({"key_rules": "a weight=2"}), json!({"nak_policy": "backoff", "backoff": [SECOND]})]
-    {
-        let mut queue = Tenants::new(json!({}), &[]);
-        queue.bench.world.limits.cluster_version.set(ClusterVersion::LATEST.minimum());
-        assert_eq!(queue.configure(settings).unwrap_err().err_code, 20_005);
-        assert_eq!(queue.try_ask(Action::List, None, &json!({})).unwrap_err().0, 20_005);
-    }
 }

@@ -2,11 +2,11 @@
 
 use api::jetstream::consumer::ConsumerAction;
 use bytes::{Bytes, BytesMut};
+use jetstream::Request;
 use jetstream::command::{Command, commands};
 use jetstream::effect::Effect;
 use jetstream::request::{HealthDetail, Response};
 use jetstream::stream::{Incoming, Input};
-use jetstream::{ClusterVersion, Request};
 use serde_json::{Value, json};
 
 use crate::stream::harness::{Bench, block};
@@ -128,11 +128,21 @@ fn only_jobs_that_ran_out_of_deliveries_count_as_exhausted() {
     assert_eq!(exhausted(&mut bench), 1);
 }
 
+/// Restarts on the log as it would be before cluster version 7, which has no record of finished jobs.
+pub(super) fn restart_without_job_record(bench: &mut Bench) {
+    for (_, entry) in &mut bench.log {
+        let mut kept = BytesMut::new();
+        let others = commands(entry).map(Result::unwrap).filter(|own| !matches!(own, Command::RecordJobs));
+        others.for_each(|own| own.encode(&mut kept));
+        *entry = kept.freeze();
+    }
+    bench.restart();
+}
+
 /// Such a log has an ack that another consumer still waits for as an exhaustion, and any other ack removes its message.
 #[test]
 fn the_acks_in_a_log_from_before_version_4_keep_their_meaning() {
     let mut bench = filled("workqueue");
-    bench.world.limits.cluster_version.set(ClusterVersion::LATEST.minimum());
     put_source(&mut bench, "inbox").unwrap();
     assert_eq!(fetch(&mut bench).len(), 3);
     let logged = bench.log.iter().flat_map(|(_, entry)| commands(entry)).flatten();
@@ -144,7 +154,7 @@ fn the_acks_in_a_log_from_before_version_4_keep_their_meaning() {
     let (bytes, mut entry) = (b"\x01\0\0\x02\x01\0\xff\xff\xff\xff\x0f\x06\x01\x03\x02\x01", BytesMut::new());
     Command::Consumer { id, bytes }.encode(&mut entry);
     bench.log.push((bench.stream.applied() + 1, entry.freeze()));
-    bench.restart();
+    restart_without_job_record(&mut bench);
     assert_eq!((bench.stream.state().messages, exhausted(&mut bench)), (2, 0));
     request(&mut bench, Request::DeleteConsumer { consumer: "m".into() }).unwrap();
     assert_eq!((bench.stream.state().messages, bench.stream.state().first_sequence), (1, 3));

@@ -4,18 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::jetstream::health::Kind;
 use bytes::Bytes;
+use jetstream::Request;
+use jetstream::command::{Command, commands};
 use jetstream::effect::Effect;
 use jetstream::request::{HealthDetail, Response};
 use jetstream::stream::backup::Image;
 use jetstream::stream::restore::Restore;
 use jetstream::stream::{Incoming, Input};
-use jetstream::{ClusterVersion, Request};
 use serde_json::json;
 
 use crate::snapshot::{entries, pack};
 use crate::stream::harness::Bench;
 use crate::stream::model::Random;
-use crate::stream::retention::{ack_as_source, put, put_source, request};
+use crate::stream::retention::{ack_as_source, put, put_source, request, restart_without_job_record};
 
 const ACK_WAIT: i64 = 300_000_000_000;
 
@@ -170,22 +171,30 @@ fn a_finished_job_leaves_when_its_source_is_removed_or_narrowed_during_a_move() 
 }
 
 #[test]
-fn the_jobs_that_were_finished_before_the_finalization_stay_finished() {
-    let mut bench = queue(false);
-    bench.world.limits.cluster_version.set(ClusterVersion::LATEST.minimum());
-    put_source(&mut bench, "inbox").unwrap();
-    assign(&mut bench, "first", &["x"]);
-    publish(&mut bench, &["x"; 3]);
-    let jobs = fetch(&mut bench, "first", 2);
-    answer(&mut bench, &jobs[&2], "+ACK");
-    let mut logged = bench.log.iter().flat_map(|(_, entry)| jetstream::command::commands(entry));
-    assert!(logged.all(|command| command.unwrap().feature().is_none()));
-    drop(logged);
+fn the_jobs_that_were_finished_before_version_7_stay_finished() {
+    for is_copied in [false, true] {
+        let mut bench = queue(true);
+        assign(&mut bench, "first", &["x"]);
+        publish(&mut bench, &["x"; 3]);
+        let jobs = fetch(&mut bench, "first", 2);
+        answer(&mut bench, &jobs[&2], "+ACK");
+        restart_without_job_record(&mut bench);
+        let stored_entries = bench.log.len();
+        if is_copied {
+            copy(&mut bench);
+            assert_eq!(stored(&bench), [1, 3]);
+        }
+        delete(&mut bench, "first");
+        assign(&mut bench, "next", &["x"]);
+        assert_eq!(sequences(&mut bench, "next"), [1, 3]);
 
-    bench.world.limits.cluster_version.set(ClusterVersion::LATEST);
-    delete(&mut bench, "first");
-    assign(&mut bench, "next", &["x"]);
-    assert_eq!(sequences(&mut bench, "next"), [1, 3]);
+        let logged = bench.log[stored_entries..].iter().flat_map(|(_, entry)| commands(entry)).flatten();
+        let mut before = logged.take_while(|command| !matches!(command, Command::RecordJobs));
+        assert!(
+            !before.any(|own| matches!(own, Command::Consumer { .. } | Command::DeleteConsumer { .. })),
+            "the record comes first"
+        );
+    }
 }
 
 #[test]

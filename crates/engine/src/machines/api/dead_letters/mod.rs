@@ -10,7 +10,7 @@ use api::ApiError;
 use api::error::jetstream::ErrorCode;
 use api::jetstream::dead_letters::{Action, Filter, HEADER, Page};
 use jetstream::stream::check_deletable;
-use jetstream::{Feature, Request, Response};
+use jetstream::{Request, Response};
 
 use super::context::{Ctx, plain_info};
 use crate::base::host::Outgoing;
@@ -50,9 +50,6 @@ fn validate(ctx: &Ctx, name: &str) -> Result<LetterBatch, ApiError> {
         return Err(invalid(format!(
             "to {action} has by_key, which only a count takes; to select a key, set key"
         )));
-    } else if filter.key.is_some() || filter.by_key {
-        // The filter travels to the leaders of the jobs' streams, and the last release cannot read these fields.
-        ctx.shared.cluster_version().require(Feature::LetterKeys, "a request for dead letters by key")?;
     }
     let stream = ctx.stream(name)?;
     if action.deletes() {

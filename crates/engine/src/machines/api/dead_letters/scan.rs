@@ -7,7 +7,6 @@ use api::jetstream::dead_letters::{Action, Filter, Group, Page, Summary};
 use api::jetstream::publish_scope::PublishScope;
 use api::jetstream::request::MsgGet;
 use api::jetstream::stream::StoredMessage;
-use jetstream::Feature;
 use jetstream::dead_letter::{DeadLetter, Refusal, Return, Target};
 use multiraft::GroupId;
 use twox_hash::XxHash3_64;
@@ -201,8 +200,7 @@ pub(super) fn dismissal(ctx: &Ctx, origin: Origin, count: u64) -> Option<Step> {
     let (asset, view) = (ctx.stream(&origin.stream).ok()?.asset.load_full(), ctx.shared.cluster.load());
     let replicas = &asset.assignment.replicas;
     let is_online = 2 * replicas.iter().filter(|id| view.is_online(id.node())).count() > replicas.len();
-    (count > 0 && is_online && ctx.shared.cluster_version().allows(Feature::DismissedLetters))
-        .then_some(Step::Dismiss(origin, count))
+    (count > 0 && is_online).then_some(Step::Dismiss(origin, count))
 }
 
 /// The pages of one run share their lanes, so that a long run does not push out those of an interrupted one.

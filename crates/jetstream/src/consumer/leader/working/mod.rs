@@ -30,7 +30,6 @@ use crate::consumer::state::report::Report;
 use crate::consumer::state::settings::is_queue_worker;
 use crate::consumer::state::update::Update;
 use crate::consumer::subjects::AckTokens;
-use crate::version::Feature;
 use crate::waiting::SET_COPIES;
 
 /// The pause before an unreadable message is read again.
@@ -146,7 +145,7 @@ impl WorkingCopy {
 
     /// Makes all replicas remember the passed jobs from now on, and keep initial values as runs.
     pub(super) fn remember_passed(&mut self, ctx: &Context<'_>) {
-        if self.state.passed.is_some() || !ctx.outside.cluster_version().allows(Feature::PassedJobs) {
+        if self.state.passed.is_some() {
             return;
         }
         let State { delivered, parked, initial, .. } = &self.state;

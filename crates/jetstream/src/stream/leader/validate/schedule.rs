@@ -5,7 +5,6 @@ use api::jetstream::stream::StreamConfig;
 use store::Timestamp;
 
 use super::{Rejection, View};
-use crate::Feature;
 use crate::headers::{Known, SCHEDULE_END};
 use crate::stream::cron::{self, Pattern, PatternError};
 use crate::stream::leader::message::PublishRequest;
@@ -21,10 +20,6 @@ pub(super) fn check(view: &View<'_>, request: &PublishRequest<'_>) -> Result<boo
         Err(error) => return Err(error.into()),
         Ok(true) => {
             check_options(known, config, subject)?;
-            if view.is_unwanted(subject) {
-                let request = "a schedule that no consumer of an interest stream reads";
-                view.limits.cluster_version.get().require(Feature::KeptSchedules, request)?;
-            }
             true
         }
     };
