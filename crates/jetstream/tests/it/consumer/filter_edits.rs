@@ -6,6 +6,7 @@ use std::time::Duration;
 use api::jetstream::consumer::ConsumerConfig;
 use api::jetstream::stream::Retention;
 use jetstream::consumer::RemoveReason;
+use jetstream::outside::Outside;
 use store::stream::StreamStore;
 
 use crate::consumer::harness::{Entry, Harness, Replica, World};
