@@ -212,6 +212,8 @@ func runChild(path, name string, arguments []string, stop syscall.Signal) error 
 	}
 	defer log.Close()
 	command := exec.Command(programs.Path(name), arguments...)
+	// With Go's default, the API server spends a fifth of its time collecting garbage.
+	command.Env = append(os.Environ(), "GOGC=400", "GOMEMLIMIT=2GiB")
 	command.Stdout, command.Stderr = log, log
 	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: stop}
 	return errors.Join(fmt.Errorf("%s exited; see %s", name, log.Name()), command.Run())
