@@ -99,9 +99,12 @@ lint: tidy lint-format lint-rust lint-dependencies lint-go lint-python lint-java
 lint-format:
 	$(CARGO) fmt --all --check
 
+# Clippy is the compiler of the dev profile (.cargo/rustc-wrapper.sh), and Cargo repeats the warnings of cached builds.
+lint-rust: export CARGO_BUILD_WARNINGS = deny
 lint-rust:
-	$(CARGO) clippy --all-targets --keep-going -- -D warnings
-	$(CARGO) clippy --test '*' --keep-going -- -D warnings
+	testing/tools/check-lints.sh $(CARGO) build
+	$(CARGO) build --all-targets --keep-going
+	$(CARGO) build --test '*' --keep-going
 
 lint-dependencies:
 	$(CARGO) deny --log-level error check bans licenses sources
@@ -226,7 +229,7 @@ demo-down: ## Remove everything that the demo created
 	@testing/demo/remove.sh
 
 .PHONY: tools
-tools: ## Build the pinned Go programs (nats, nsc, helm, nats-server) and print their paths
+tools: ## Build the pinned Go programs (nats, nsc, nats-server), fetch Helm, and print their paths
 	@directory=$$(testing/tools/build.sh) && ls -d "$$directory"/*
 
 .PHONY: kubernetes

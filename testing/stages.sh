@@ -3,6 +3,8 @@
 : "${cargo:?}" "${target:?}" "${logs:?}" "${hang_limit:?}" "${tier:?}" "${long?}" "${cache:?}" "${selection[*]-}" "${stages[*]:?}"
 
 export MYELIN_BROKER=$target/debug/myelin
+# The seed of the random tests and of the sample, so that a commit always gets the same. A source archive has no commit.
+export MYELIN_COMMIT_SEED=${MYELIN_COMMIT_SEED:-$((16#$(git rev-parse --short=12 HEAD 2> /dev/null || echo 1267)))}
 # These tests start broker processes.
 broker_tests='package(broker) | package(blackbox) | package(bench) | package(lossyfs) | package(testkit)'
 # The short ones mostly wait, so more of them run at once than there are cores. A long one keeps a core busy.
@@ -14,6 +16,7 @@ basic_units=(--lib --bins --test it)
 basic_unit_set='kind(lib) | kind(bin) | binary(=it)'
 # The basic tier's tests find only these programs, which every Linux has, so that a further need shows on any machine.
 basic_programs=(cat cp grep gzip mkfifo mv prlimit rm setpriv sh sleep tar)
+upgrade_test=replication::upgrade::long_an_upgrade_from_the_last_release_loses_nothing
 # A sample has one in this many long tests.
 sample_parts=32
 # Why the API server or the whole node cannot run here; empty if it can. `stage_tools` sets them.
@@ -47,7 +50,7 @@ attempt() {
 
 # Prints a number below the argument that depends only on the commit.
 rotation() {
-  echo $((16#$(git rev-parse --short=12 HEAD) % $1))
+  echo $((MYELIN_COMMIT_SEED % $1))
 }
 
 # system_names KIND FORMAT: prints each name of this kind in system-tests.txt.
@@ -78,6 +81,18 @@ schema_tool() {
   find "$cache/tools" -name nats -printf '%T@ %p\n' 2> /dev/null | sort -n | tail -n 1 | cut -d ' ' -f 2-
 }
 
+# check_system_names KIND TARGET...: fails if a name of this kind in system-tests.txt selects no short test of these targets.
+check_system_names() {
+  local status=0 listed name
+  listed=$("$cargo" test --quiet "${@:2}" -- --list --skip ::long_ 2> /dev/null) || return
+  for name in $(system_names "$1" '%s\n'); do
+    [[ $listed != *"$name"* ]] || continue
+    echo "FAILED: testing/system-tests.txt has \"$1 $name\", which matches no test; correct or remove it"
+    status=1
+  done
+  return $status
+}
+
 # run_basic_tests KIND TARGET...: runs the basic tier's share of these targets with Cargo's own harness.
 run_basic_tests() {
   local status=0 program runner others sandbox=$logs/sandbox
@@ -86,6 +101,7 @@ run_basic_tests() {
   # A test that would skip itself fails instead.
   runner="['env', 'CI=1', 'PATH=$sandbox', 'XDG_CACHE_HOME=$sandbox', 'MYELIN_SCHEMAS=$(schema_tool)']"
   mapfile -t others < <(system_names "$1" '--skip=%s\n')
+  check_system_names "$@" || status=1
   attempt "$cargo" test --quiet --no-fail-fast --config "target.'cfg(all())'.runner=$runner" "${@:2}" -- \
     "${others[@]}" "${selection[@]}"
   return $status
@@ -115,12 +131,9 @@ stage_tools() {
   export MYELIN_KUBENODE
 }
 
+# Every tier compiles all targets, because that also lints them.
 stage_build() {
-  if [ "$tier" = basic ]; then
-    "$cargo" build --locked --bin myelin && "$cargo" test --no-run "${basic_units[@]}" --test blackbox
-  else
-    "$cargo" test --no-run "${all_tests[@]}" && "$cargo" build --bins
-  fi
+  "$cargo" test --locked --no-run "${all_tests[@]}" --bench '*' && "$cargo" build --bins
 }
 
 stage_lint() {
@@ -167,10 +180,10 @@ stage_broker() {
   fi
   local excluded='none()' last=${MYELIN_LAST:-}
   if skipped "benchmark cases" "$(missing go mosquitto)"; then excluded='binary(cases)'; fi
-  # Building the last release would take longer than the whole sample.
-  if [ "$tier" = sample ]; then excluded+=' | test(/upgrade|_releases_|survives_a_rollback/)'; fi
+  # It never finishes within the sample's limit.
+  if [ "$tier" = sample ]; then excluded+=' | test(/^command_growth::/)'; fi
   # Without one, the upgrade tests report themselves as skipped.
-  if [ "$tier" = long ] && [ -z "$last" ]; then last=$(testing/tools/previous.sh); fi
+  if [ -n "$long" ] && [ -z "$last" ]; then last=$(testing/tools/previous.sh); fi
   MYELIN_LAST=$last run_tests "($broker_tests) - ($excluded)" --test-threads "$broker_threads"
 }
 
@@ -191,9 +204,19 @@ stage_differential() {
   return $status
 }
 
+stage_previous() {
+  [ -n "${MYELIN_LAST:-}" ] || testing/tools/previous.sh
+}
+
 stage_release() {
   local status=0 release
   release=${MYELIN_LAST:-$(testing/tools/previous.sh)} || return
+  # The short tiers run one of the long upgrade tests, which includes a rollback.
+  if [ -z "$long" ]; then
+    MYELIN_LAST=$release attempt "$cargo" test --test blackbox -- --ignored --exact "$upgrade_test" || return
+    grep -qF "test $upgrade_test ... ok" "$logs/release.log" || status=1
+    return $status
+  fi
   MYELIN_LAST=$release attempt "$target/debug/differential" --modes fresh,rollback,finalize \
     --seeds "${DIFFERENTIAL_SEEDS:-0..300}" --shrink 0
   return $status
@@ -225,6 +248,15 @@ stage_operator() {
     if skipped "faults of servers" "$(missing faketime strace unshare)"; then arguments+=(--skip server_faults::); fi
   fi
   RUST_TEST_THREADS=$threads run_suite controllers "${arguments[@]}"
+}
+
+# Repeats the operator's short tests on the newest API server.
+stage_newest() {
+  local long='' selection=() directory
+  skipped "operator tests on the newest Kubernetes" "$no_apiserver" && return
+  read -ra selection <<< "${FILTER:-}"
+  directory=$(testing/kubernetes/newest/build.sh) || return
+  MYELIN_KUBENODE=$directory/kubenode stage_operator
 }
 
 stage_e2e() {

@@ -22,7 +22,7 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 logs=$target/test-logs/$tier
 # The steps before the stages.
 steps=(tools build)
-stages=(lint unit go broker differential local console operator e2e)
+stages=(lint unit go broker differential local console operator e2e previous release)
 # Arguments that select tests, and the time after which a command counts as hung.
 read -ra selection <<< "${FILTER:-}"
 hang_limit=30m
@@ -32,7 +32,7 @@ case $tier in
   short) stages+=(doc) ;;
   setup) steps=(tools) ;;
   sample) long=1 stages=(unit seeds broker differential) ;;
-  long) long=1 stages=(unit doc seeds broker differential release r3 static operator e2e demo dist) hang_limit=6h ;;
+  long) long=1 stages=(unit doc seeds broker differential release r3 static operator newest e2e demo dist) hang_limit=6h ;;
 esac
 [ -z "$long" ] || read -ra selection <<< "--ignored ${FILTER:-long_}"
 for name; do
@@ -57,6 +57,11 @@ read_cpu() {
   rm "$file"
 }
 
+# unfinished_tests LOG...: prints the tests that the sample has stopped at its time limit.
+unfinished_tests() {
+  awk '$1 == "TIMEOUT-PASS" { print "  " $(NF - 1), $NF }' "$@" | sort -u
+}
+
 # Runs stage_NAME, records its result, and then prints its log in one piece.
 run_stage() {
   local name=$1 started=$SECONDS result=ok passed cpu cpu_before
@@ -70,6 +75,8 @@ run_stage() {
     /^--- PASS|^✔ / { n++ } END { print n + 0 }' "$log")
   # A test that skips itself returns early, which its runner counts as a pass.
   passed=$((passed - $(grep -aoE '^test [a-z0-9_:]+ \.\.\. ignored, skipped: ' "$log" | sort -u | wc -l)))
+  # nextest also counts a test that the sample has stopped.
+  passed=$((passed - $(unfinished_tests "$log" | wc -l)))
   if [ $result = ok ] && grep -qa ' ignored, skipped: ' "$log"; then result=skips; fi
   printf '%-12s %-7s %7s %7s %7d\n' "$name" $result "$(duration $((SECONDS - started)))" \
     "$(duration $((cpu - cpu_before)))" "$passed" > "$logs/$name.result"
@@ -85,7 +92,7 @@ run_stages() {
 }
 
 report() {
-  local name skips status=0 verdict=OK
+  local name skips unfinished status=0 verdict=OK
   printf '\n%-12s %-7s %7s %7s %7s\n' Stage Result Time CPU Passed
   for name in "${steps[@]}" "${stages[@]}"; do
     [ -s "$logs/$name.result" ] || printf '%-12s FAILED (did not finish)\n' "$name" > "$logs/$name.result"
@@ -108,6 +115,11 @@ report() {
       echo "CI is set, so a skip is a failure."
       status=1
     fi
+  fi
+  unfinished=$(unfinished_tests "$logs"/*.log)
+  if [ -n "$unfinished" ]; then
+    verdict=INCOMPLETE
+    printf '\nNot run to the end, and left to the long tier:\n%s\n' "$unfinished"
   fi
   [ $status = 0 ] || verdict=FAILED
   printf '\n=== %s: %d tests passed and %d skipped in %s\n' "$verdict" \
@@ -148,13 +160,25 @@ for name in "${steps[@]}"; do
   ! grep -q FAILED "$logs/$name.result" || [ "$name" != tools ] || exit 1
 done
 [ "$tier" != setup ] || exit 0
-if [ -n "$long${SERIAL:-}" ] || [ "$tier" = basic ]; then
+# Stages with timeouts take turns. The others run beside them at a lower priority, and use the time that those spend waiting.
+if [ -n "${SERIAL:-}" ] || [ "$tier" = long ]; then
   start_lane 0 "${stages[@]}"
+elif [ "$tier" = sample ]; then
+  start_lane 0 unit differential
+  start_lane 10 seeds
+  wait
+  start_lane 0 broker
+elif [ "$tier" = basic ]; then
+  start_lane 10 unit lint
+  start_lane 0 broker
 else
-  # The lints use the time that the tests spend waiting. Tests have timeouts, and each stage can keep two cores
-  # busy, so those take turns.
-  start_lane 10 doc go lint
-  start_lane 0 unit broker differential local console operator e2e
+  start_lane 10 doc go lint previous
+  # The later stages keep two cores busy, so the unit tests would starve beside them.
+  start_lane 10 unit
+  unit_lane=$!
+  start_lane 0 console differential local
+  wait $unit_lane $!
+  start_lane 0 broker operator e2e release
 fi
 wait
 report

@@ -22,8 +22,9 @@ if [ ! -x "$target/myelin" ] || { [ -n "$kubernetes" ] && [ ! -x "$target/myelin
   source=$(mktemp -d "$target/source.XXXXXX")
   trap 'rm -rf "$source"' EXIT
   git archive "$release" | tar -x -C "$source"
-  (cd "$source" && CARGO_PROFILE_DEV_DEBUG=0 CARGO_TARGET_DIR=target "${CARGO:-cargo}" build --locked -p broker \
-    ${kubernetes:+--package=operator} >&2)
+  # Optimising these crates would double the time of the build.
+  (cd "$source" && CARGO_INCREMENTAL=0 CARGO_TARGET_DIR=target "${CARGO:-cargo}" build --locked -p broker \
+    ${kubernetes:+--package=operator} --config=profile.dev.package.{api,engine,jetstream}.opt-level=0 >&2)
   mv "$source/target/debug/myelin" ${kubernetes:+"$source/target/debug/myelin-operator"} "$target"
 fi
 if [ -n "$kubernetes" ]; then
