@@ -17,6 +17,7 @@
 //! filter no longer matches. For example, a crash loses the delivery of `orders.old`, and the filter changes
 //! to `orders.new` before the worker answers.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::ApiError;
@@ -25,7 +26,7 @@ use bytes::Bytes;
 use codec::header::{self, Builder};
 use serde::Deserialize;
 use store::Timestamp;
-use store::stream::Message;
+use store::stream::{Message, Meter};
 
 use super::ack_subjects::AckSubjects;
 use super::advisory;
@@ -45,6 +46,8 @@ use crate::headers;
 const RETRY: Duration = Duration::from_secs(5);
 /// Unconfirmed dead letters of one consumer, limited so that they do not flood the other stream.
 const IN_FLIGHT_MAX: usize = 256;
+/// No further letter starts while the unconfirmed ones have so many bytes.
+const IN_FLIGHT_BYTES_MAX: usize = 2 << 20;
 /// Bytes reserved for the added headers.
 const HEADERS_ADDED: usize = 448;
 /// The number of deliveries in a dead letter's reply subject. No worker gets such a subject.
@@ -58,6 +61,9 @@ const UNANSWERED: &str = "no stream has answered";
 pub(super) struct DeadLetterQueue {
     waiting: Agenda<Timestamp>,
     in_flight: Agenda<Timestamp>,
+    /// The size of each letter in flight, and their sum.
+    sizes: BTreeMap<u64, usize>,
+    bytes: usize,
     /// The last error, until an attempt succeeds.
     error: Option<Box<str>>,
 }
@@ -65,8 +71,7 @@ pub(super) struct DeadLetterQueue {
 impl DeadLetterQueue {
     /// The next timeout.
     pub(super) fn first(&self) -> Option<Timestamp> {
-        let room = self.in_flight.len() < IN_FLIGHT_MAX;
-        let waiting = self.waiting.first().filter(|_| room);
+        let waiting = self.waiting.first().filter(|_| self.has_room());
         waiting.into_iter().chain(self.in_flight.first()).map(|(at, _)| at).min()
     }
 
@@ -82,7 +87,7 @@ impl DeadLetterQueue {
         }
     }
 
-    /// Publishes the dead letters that are due.
+    /// Publishes the dead letters that are due. Once the meter is spent, the others wait for the timeout in the next turn.
     pub(super) fn send_due(
         &mut self,
         ctx: &mut Context<'_>,
@@ -90,10 +95,14 @@ impl DeadLetterQueue {
         subjects: &mut AckSubjects,
     ) {
         while let Some(sequence) = self.in_flight.pop_up_to(ctx.now()) {
+            self.end_flight(sequence);
             self.fail(ctx, working, sequence, UNANSWERED, Duration::ZERO);
         }
         while let Some(sequence) = self.take_due(ctx.now()) {
             self.send(ctx, working, subjects, sequence);
+            if ctx.store.is_step_spent() {
+                return;
+            }
         }
     }
 
@@ -121,7 +130,9 @@ impl DeadLetterQueue {
         let headers =
             with_conditions(ctx, &dead_letter_headers(ctx, working, &message, (pending.count, cause)));
         let subject = Bytes::copy_from_slice(working.definition().config.dead_letter_subject.as_bytes());
-        self.in_flight.set(sequence, ctx.now().saturating_add(RETRY));
+        let size = headers.len() + message.payload.len();
+        ctx.store.meter().spend(Meter::cost_of_message(size as u64));
+        self.begin_flight(sequence, size, ctx.now().saturating_add(RETRY));
         let reply = subjects.build(&message, NO_DELIVERY, pending.position, 0);
         let payload = message.payload;
         ctx.effects.push(Effect::Send(Send { subject, reply: Some(reply), headers, payload }));
@@ -154,7 +165,7 @@ impl DeadLetterQueue {
             }
             None => {
                 self.waiting.remove(sequence);
-                self.in_flight.remove(sequence);
+                self.end_flight(sequence);
                 self.error = None;
                 working.ack_dead_letter(sequence, ctx.now());
             }
@@ -173,7 +184,7 @@ impl DeadLetterQueue {
         if !working.state().is_given_up(sequence) {
             return false;
         }
-        self.in_flight.remove(sequence);
+        self.end_flight(sequence);
         self.waiting.set(sequence, ctx.now().saturating_add(pause));
         let first = self.error.replace(error.into()).is_none();
         if first {
@@ -184,7 +195,22 @@ impl DeadLetterQueue {
 
     /// Takes the next dead letter that is due.
     fn take_due(&mut self, now: Timestamp) -> Option<u64> {
-        if self.in_flight.len() < IN_FLIGHT_MAX { self.waiting.pop_up_to(now) } else { None }
+        if self.has_room() { self.waiting.pop_up_to(now) } else { None }
+    }
+
+    fn has_room(&self) -> bool {
+        self.in_flight.len() < IN_FLIGHT_MAX && self.bytes < IN_FLIGHT_BYTES_MAX
+    }
+
+    fn begin_flight(&mut self, sequence: u64, size: usize, timeout: Timestamp) {
+        self.in_flight.set(sequence, timeout);
+        self.sizes.insert(sequence, size);
+        self.bytes += size;
+    }
+
+    fn end_flight(&mut self, sequence: u64) {
+        self.in_flight.remove(sequence);
+        self.bytes -= self.sizes.remove(&sequence).unwrap_or(0);
     }
 }
 

@@ -14,6 +14,7 @@ mod inactivity;
 mod job_histories;
 mod job_requests;
 mod key_rules;
+mod letter_window;
 mod model;
 mod overhead;
 mod replicated;
