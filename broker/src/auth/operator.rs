@@ -99,13 +99,9 @@ impl Authenticator {
         Ok(TrustedUser { claims, access, account, account_claims: Some(&resolved.claims), is_from_callout })
     }
 
-    /// Whether `key` may sign for the account. Under a strict operator, its identity key may not.
+    /// Whether `key` may sign for the account. Its identity key may not if the account or its operator is strict.
     pub(super) fn is_signer(&self, account: &AccountClaims, key: &str) -> bool {
-        let is_strict = || {
-            let mut strict = self.options.trust.operators.iter().filter(|one| one.strict_signing_key_usage);
-            strict.any(|operator| operator.signing_keys.contains(&account.issuer))
-        };
-        account.nats.signing_keys.contains(key) || (key == account.subject && !is_strict())
+        account.is_signer(key) && (key != account.subject || !self.options.trust.is_strict(&account.issuer))
     }
 }
 

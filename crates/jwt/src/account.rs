@@ -95,6 +95,9 @@ pub struct Account {
     /// Further keys that may sign users and activation tokens.
     #[serde(skip_serializing_if = "is_default")]
     pub signing_keys: SigningKeys,
+    /// Only the signing keys may sign; the identity key may not.
+    #[serde(skip_serializing_if = "is_default")]
+    pub strict_signing_key_usage: bool,
     /// Revoked users.
     #[serde(skip_serializing_if = "is_default")]
     pub revocations: Revocations,
@@ -134,10 +137,16 @@ impl Claims<Account> {
     }
 
     fn signed(&self, issuer: &str, issuer_account: &str) -> bool {
-        if issuer_account.is_empty() {
-            return issuer == self.subject;
+        let named = if issuer_account.is_empty() { issuer } else { issuer_account };
+        named == self.subject && self.is_signer(issuer)
+    }
+
+    /// Whether these claims let `key` sign for the account. A strict operator also rules out the identity key.
+    pub fn is_signer(&self, key: &str) -> bool {
+        if key == self.subject {
+            return !self.nats.strict_signing_key_usage;
         }
-        issuer_account == self.subject && (issuer == self.subject || self.nats.signing_keys.contains(issuer))
+        self.nats.signing_keys.contains(key)
     }
 }
 
@@ -175,6 +184,9 @@ impl Body for Account {
         }
         for key in account.signing_keys.0.keys() {
             issues.check_key("signing key", key, KeyKind::Account);
+        }
+        if account.strict_signing_key_usage && account.signing_keys.0.is_empty() {
+            issues.error("strict_signing_key_usage needs a signing key");
         }
         exports::check_info(&account.description, &account.info_url, issues);
         if !["", "system", "owner"].contains(&account.cluster_traffic.as_str()) {

@@ -171,8 +171,7 @@ impl Authenticator {
             Service::Configured(callout) => response.issuer == callout.issuer,
             Service::Account(login) => {
                 let (account, named) = (&login.account.claims, &response.nats.issuer_account);
-                (named.is_empty() || *named == account.subject)
-                    && (response.issuer == account.subject || self.is_signer(account, &response.issuer))
+                (named.is_empty() || *named == account.subject) && self.is_signer(account, &response.issuer)
             }
         }
     }

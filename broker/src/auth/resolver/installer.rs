@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
@@ -182,13 +183,22 @@ impl Installer {
             Job::CheckTrust { applied } => {
                 for entry in self.resolver.bus.accounts.entries() {
                     let key = AccountKey::parse(entry.account.name());
-                    if let Some(key) = key.filter(|_| !self.resolver.is_trusted(&entry.spec)) {
+                    if let Some(key) = key.filter(|_| self.has_trust_changed(&entry.spec)) {
                         batch.changes.entry(key).or_insert(Some(entry.spec));
                     }
                 }
                 batch.replies.push((applied, true));
             }
         }
+    }
+
+    /// Whether a reload has removed the key that signed an account, or changed whether its operator is strict.
+    fn has_trust_changed(&self, spec: &AccountSpec) -> bool {
+        let options = self.resolver.bus.options();
+        !self.resolver.is_trusted(spec)
+            || spec.jwt.as_ref().is_some_and(|jwt| {
+                jwt.has_strict_operator.load(Relaxed) != options.trust.is_strict(&jwt.claims.issuer)
+            })
     }
 
     /// Whether a fetched JWT replaces the loaded one, which may have been pushed since.
@@ -214,8 +224,11 @@ impl Installer {
 
     fn install(&mut self, mut batch: Batch) {
         self.drop_untrusted(&mut batch);
-        let now = clock::unix_seconds();
+        let (now, options) = (clock::unix_seconds(), self.resolver.bus.options());
         for (key, spec) in &batch.changes {
+            if let Some(jwt) = spec.as_ref().and_then(|spec| spec.jwt.as_ref()) {
+                jwt.has_strict_operator.store(options.trust.is_strict(&jwt.claims.issuer), Relaxed);
+            }
             match spec.as_ref().and_then(|spec| spec.jwt.as_ref()?.next_deadline(now)) {
                 Some(deadline) => self.deadlines.insert(*key, deadline),
                 None => self.deadlines.remove(key),

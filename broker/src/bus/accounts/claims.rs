@@ -56,6 +56,7 @@ impl AccountSpec {
             token: token.into(),
             claims: Arc::new(claims),
             loaded: clock::unix_nanos(),
+            has_strict_operator: false.into(),
         }));
         spec
     }

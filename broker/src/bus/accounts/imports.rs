@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use config::options::{Export, ExportKind, Import, ImportKind, Latency, ResponseType};
 use hashbrown::HashMap;
@@ -30,7 +31,7 @@ pub enum ImportError {
     #[error("the subject must name the importing account at the export's account_token_position")]
     TokenPosition,
     /// The export is private.
-    #[error("the activation token is missing, expired, revoked or signed by an unknown key")]
+    #[error("the activation token is missing, expired, revoked or signed by a key that may not sign it")]
     Activation,
     /// The subjects cannot be mapped onto each other.
     #[error("the subject or the local subject is invalid")]
@@ -347,6 +348,8 @@ fn authorize(
     let export = &exporter_jwt.claims.nats.exports[position];
     let is_activated = importer_jwt.activations[index].as_ref().is_some_and(|activation| {
         exporter_jwt.claims.signed_activation(activation)
+            && (activation.issuer != exporter_jwt.claims.subject
+                || !exporter_jwt.has_strict_operator.load(Relaxed))
             && activation.validate_time(now).is_ok()
             && !export.revocations.is_revoked(name, activation.issued_at)
     });

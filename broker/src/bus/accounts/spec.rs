@@ -1,6 +1,7 @@
 //! The definition of one account, from the configuration or from a JWT.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use config::options::{
     Account as AccountOptions, Export, GLOBAL_ACCOUNT, Import, ImportKind, JetStreamAccountLimits, Mapping,
@@ -24,6 +25,8 @@ pub struct AccountJwt {
     pub claims: Arc<AccountClaims>,
     /// When this server read the token, in Unix nanoseconds.
     pub loaded: i64,
+    /// The operator has `strict_signing_key_usage`. The resolver sets this whenever it installs the spec.
+    pub has_strict_operator: AtomicBool,
     /// The activation token of each import.
     pub(super) activations: Box<[Option<Box<ActivationClaims>>]>,
 }

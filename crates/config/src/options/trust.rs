@@ -45,6 +45,12 @@ impl Trust {
         Ok(())
     }
 
+    /// Whether `key` is a signing key of an operator with `strict_signing_key_usage`.
+    pub fn is_strict(&self, key: &str) -> bool {
+        let mut strict = self.operators.iter().filter(|operator| operator.strict_signing_key_usage);
+        strict.any(|operator| operator.signing_keys.iter().any(|own| own == key))
+    }
+
     /// Whether clients must present a user JWT.
     pub fn is_enabled(&self) -> bool {
         !self.trusted_keys.is_empty() || !self.operators.is_empty()

@@ -128,3 +128,24 @@ async fn a_reload_keeps_users_connected_and_applies_preloaded_accounts() {
     expect_end(&mut revoked, REVOKED).await;
     kept.expect_silence().await;
 }
+
+#[tokio::test]
+async fn an_account_that_requires_signing_keys_closes_and_refuses_the_users_of_its_identity_key() {
+    if !crate::target().is_myelin() {
+        return;
+    }
+    let signer = Key::account();
+    let claims = |is_strict: bool| json!({"nats": {"signing_keys": [signer.public()], "strict_signing_key_usage": is_strict}});
+    let tenant = Tenant::start(claims(false)).await;
+    let named = json!({"nats": {"issuer_account": tenant.account.public()}});
+    let user = signer.issue_user(named.clone());
+    let (mut signed, mut direct) = (user.connect(&tenant.server).await, tenant.connect(json!({})).await);
+    tenant.update(claims(true)).await;
+    direct.expect_closed().await;
+    tenant.refuse(json!({})).await;
+    tenant.refuse(named).await;
+    signed.flush().await;
+    user.connect(&tenant.server).await;
+    tenant.update(claims(false)).await;
+    tenant.connect(json!({})).await;
+}

@@ -141,3 +141,26 @@ async fn the_target_account_can_revoke_users_of_the_service() {
         service.fail_user(&server, &accounts.fields(), &accounts.app, json!({})).await;
     }
 }
+
+#[tokio::test]
+async fn the_identity_key_of_a_strict_account_signs_neither_a_response_nor_its_user() {
+    if !target().is_myelin() {
+        return;
+    }
+    let (operator, auth, signer) = (Operator::default(), Key::account(), Key::account());
+    let named = json!({"nats": {"issuer_account": auth.public()}});
+    let service_user = signer.issue_user(named.clone());
+    let sentinel = signer.issue_user(merged(named.clone(), json!({"nats": {"bearer_token": true}})));
+    let nats = json!({
+        "signing_keys": [signer.public()], "strict_signing_key_usage": true,
+        "authorization": {"auth_users": [service_user.key.public()]},
+    });
+    let trust = operator.memory_config(&[&operator.account(&auth, json!({"nats": nats}))]);
+    let server = monitored(&format!("{trust}authorization {{ timeout: 10 }}")).await;
+    let mut service = Service::new(service_user.connect(&server).await, &signer, None).await;
+    let fields = json!({"jwt": sentinel.jwt});
+    service.admit(&server, &fields, &signer, named.clone()).await;
+    service.fail_user(&server, &fields, &auth, json!({})).await;
+    service.key = auth;
+    service.fail_user(&server, &fields, &signer, named).await;
+}

@@ -146,6 +146,31 @@ async fn a_private_export_needs_an_activation_that_is_not_revoked() {
 }
 
 #[tokio::test]
+async fn an_activation_of_the_identity_key_ends_when_the_exporter_requires_signing_keys() {
+    if !target().is_myelin() {
+        return;
+    }
+    let (pair, signer) = (Pair::new().await, Key::account());
+    let keys =
+        |is_strict: bool| json!({"signing_keys": [signer.public()], "strict_signing_key_usage": is_strict});
+    let by_signer = json!({"nats": {"issuer_account": pair.exporter.public()}});
+    pair.export(json!({"token_req": true}), keys(false)).await;
+    pair.import(Some((&pair.exporter, json!({})))).await;
+    let mut clients = pair.clients().await;
+    clients.exporter = signer.issue_user(by_signer.clone()).connect(&pair.server).await;
+    clients.exporter.subscribe("jobs.*", "1").await;
+    assert_eq!(clients.links().await, [true; 2]);
+    pair.export(json!({"token_req": true}), keys(true)).await;
+    assert_eq!(clients.links().await, [false; 2]);
+    pair.import(Some((&signer, by_signer))).await;
+    assert_eq!(clients.links().await, [true; 2]);
+
+    let without_keys = pair.issuer.account(&pair.exporter, json!({"strict_signing_key_usage": true}));
+    let response = pair.issuer.ask(&pair.server, UPDATE, &without_keys).await;
+    assert!(response.contains("strict_signing_key_usage needs a signing key"), "{response}");
+}
+
+#[tokio::test]
 async fn an_activation_ends_with_its_signing_key() {
     let (pair, signer) = (Pair::new().await, Key::account());
     pair.export(json!({"token_req": true}), json!({"signing_keys": [signer.public()]})).await;

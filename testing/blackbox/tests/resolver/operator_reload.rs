@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use testkit::Server;
 use testkit::jwt::{Key, merged, payload};
 
-use super::{FULL, Issuer, connect, is_admitted};
+use super::{FULL, Issuer, connect, detail, is_admitted};
 use crate::target;
 
 /// Issues the operator's JWT again with these changes, and reloads.
@@ -53,6 +53,29 @@ async fn a_strict_operator_ends_the_logins_that_identity_keys_signed() {
     assert!(!is_admitted(&server, &issuer.operator.system).await);
     reload(&mut issuer, &mut server, json!({"strict_signing_key_usage": null})).await.unwrap();
     assert!(is_admitted(&server, &issuer.operator.system).await && is_admitted(&server, &key).await);
+}
+
+#[tokio::test]
+async fn a_strict_operator_ends_the_activations_that_identity_keys_signed() {
+    if !target().is_myelin() {
+        return;
+    }
+    let (mut issuer, signer) = (Issuer::new(), Key::operator());
+    let [exporter, importer] = [(); 2].map(|()| Key::account());
+    let mut server = issuer.server(FULL, &[]).await;
+    reload(&mut issuer, &mut server, json!({"signing_keys": [signer.public()]})).await.unwrap();
+    let activation = json!({"type": "activation", "subject": "a", "kind": "stream"});
+    let token = exporter.issue(json!({"sub": importer.public(), "nats": activation}));
+    let export = json!({"subject": "a", "type": "stream", "token_req": true});
+    let import = json!({"account": exporter.public(), "subject": "a", "type": "stream", "token": token});
+    issuer.push(&server, &signer.issue_account(&exporter, json!({"nats": {"exports": [export]}}))).await;
+    issuer.push(&server, &signer.issue_account(&importer, json!({"nats": {"imports": [import]}}))).await;
+    connect(&server, &importer).await;
+    for is_strict in [false, true, false] {
+        reload(&mut issuer, &mut server, json!({"strict_signing_key_usage": is_strict})).await.unwrap();
+        let shown = detail(&server, &importer).await;
+        assert_eq!(shown["imports"][0]["invalid"].as_bool().unwrap_or(false), is_strict, "{shown}");
+    }
 }
 
 #[tokio::test]
