@@ -131,9 +131,11 @@ impl Claims<Account> {
         self.signed(&user.issuer, &user.nats.issuer_account)
     }
 
-    /// Whether this account's identity key or one of its signing keys signed the activation token.
+    /// Whether this account's identity key or one of its signing keys signed the activation token. A scoped key may
+    /// sign only users.
     pub fn signed_activation(&self, activation: &ActivationClaims) -> bool {
         self.signed(&activation.issuer, &activation.nats.issuer_account)
+            && self.nats.signing_keys.scope(&activation.issuer).is_none()
     }
 
     fn signed(&self, issuer: &str, issuer_account: &str) -> bool {

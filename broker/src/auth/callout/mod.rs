@@ -169,6 +169,12 @@ impl Authenticator {
     fn is_service_key(&self, service: Service<'_>, response: &AuthorizationResponseClaims) -> bool {
         match service {
             Service::Configured(callout) => response.issuer == callout.issuer,
+            // A scoped key may sign only users.
+            Service::Account(login)
+                if login.account.claims.nats.signing_keys.scope(&response.issuer).is_some() =>
+            {
+                false
+            }
             Service::Account(login) => {
                 let (account, named) = (&login.account.claims, &response.nats.issuer_account);
                 (named.is_empty() || *named == account.subject) && self.is_signer(account, &response.issuer)

@@ -111,6 +111,24 @@ async fn the_service_cannot_exceed_its_authority() {
 }
 
 #[tokio::test]
+async fn a_scoped_key_signs_the_user_but_not_the_response() {
+    if !target().is_myelin() {
+        return;
+    }
+    let (Accounts { operator, auth, service_user, sentinel, .. }, signer) = (Accounts::new(), Key::account());
+    let callout = json!({"nats": {"authorization": {"auth_users": [service_user.key.public()]}}});
+    let token = operator.account(&auth, merged(scoped(&signer, json!({})), callout));
+    let server = monitored(&(operator.memory_config(&[&token]) + "authorization { timeout: 10 }")).await;
+    let mut service = Service::new(service_user.connect(&server).await, &auth, None).await;
+    let fields = json!({"jwt": sentinel.jwt});
+    let user =
+        json!({"nats": {"issuer_account": auth.public(), "subs": null, "data": null, "payload": null}});
+    service.admit(&server, &fields, &signer, user.clone()).await;
+    service.key = signer.clone();
+    service.fail_user(&server, &fields, &signer, user).await;
+}
+
+#[tokio::test]
 async fn a_default_sentinel_and_an_xkey_work_across_a_route() {
     let (accounts, xkey) = (Accounts::new(), XKey::new());
     let config = accounts.config(json!({"allowed_accounts": ["*"], "xkey": xkey.public_key()}));

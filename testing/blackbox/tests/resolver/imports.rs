@@ -186,6 +186,23 @@ async fn an_activation_ends_with_its_signing_key() {
 }
 
 #[tokio::test]
+async fn a_scoped_signing_key_activates_no_import() {
+    if !target().is_myelin() {
+        return;
+    }
+    let (pair, signer) = (Pair::new().await, Key::account());
+    let scope = json!({"kind": "user_scope", "key": signer.public(), "role": "guest", "template": {}});
+    pair.export(json!({"token_req": true}), json!({"signing_keys": [scope]})).await;
+    pair.import(Some((&signer, json!({"nats": {"issuer_account": pair.exporter.public()}})))).await;
+    let mut clients = pair.clients().await;
+    assert_eq!(clients.links().await, [false; 2]);
+    pair.export(json!({"token_req": true}), json!({"signing_keys": [signer.public()]})).await;
+    assert_eq!(clients.links().await, [true; 2]);
+    pair.export(json!({"token_req": true}), json!({"signing_keys": [scope]})).await;
+    assert_eq!(clients.links().await, [false; 2]);
+}
+
+#[tokio::test]
 async fn an_activation_expires() {
     let pair = Pair::new().await;
     pair.export(json!({"token_req": true}), json!({})).await;
