@@ -14,6 +14,7 @@ use super::account_source::Resolved;
 use super::attempt::{Attempt, Grant, Refusal};
 use super::user_jwt::{self, TrustedUser};
 use super::{Authenticator, signature};
+use crate::base::clock;
 
 /// A verified user JWT and its account.
 #[derive(Debug)]
@@ -59,7 +60,15 @@ impl Authenticator {
     pub(super) async fn look_up(&self, key: &str) -> Result<Resolved, Refusal> {
         self.check_pinned(key)?;
         let resolver = self.shared.resolver.get().ok_or_else(|| Refusal::token("no account resolver"))?;
-        resolver.lookup(key).await.map_err(|error| Refusal::token(format_args!("account {key}: {error}")))
+        let resolved = resolver
+            .lookup(key)
+            .await
+            .map_err(|error| Refusal::token(format_args!("account {key}: {error}")))?;
+        // Only logins check the operator's period, so its expiry closes no connection. The provisional system account
+        // has no issuer.
+        let issuer = Some(resolved.claims.issuer.as_str()).filter(|issuer| !issuer.is_empty());
+        self.options.trust.check_period(issuer, clock::unix_seconds()).map_err(Refusal::token)?;
+        Ok(resolved)
     }
 
     pub(super) fn check_pinned(&self, key: &str) -> Result<(), Refusal> {

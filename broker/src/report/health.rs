@@ -40,6 +40,12 @@ pub fn healthz(reporter: &Reporter, options: &HealthzOptions) -> HealthStatus {
             add(format!("leafnode remote {address} of account {account:?} is not connected"), true);
         }
     }
+    // Only on request, because a restart renews no JWT, and connected clients still work.
+    if options.operators_valid
+        && let Err(error) = reporter.bus.options().trust.check_period(None, clock::unix_seconds())
+    {
+        add(error, true);
+    }
     // Probes use the narrower checks, and must not take both ends of a route out of service.
     let is_narrow =
         options.js_server_only || options.js_enabled_only || options.js_enabled || options.js_meta_only;

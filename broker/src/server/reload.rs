@@ -11,6 +11,7 @@ use config::{Change, Diagnostic, ReloadClass};
 use super::files::Written;
 use super::{Files, ocsp};
 use crate::auth::resolver::{self, Resolver};
+use crate::base::clock;
 use crate::base::logging::{self, LogError};
 use crate::bus::info;
 use crate::client::{ClientService, ClientTls};
@@ -36,6 +37,9 @@ pub enum ReloadError {
     /// A running server cannot change this.
     #[error("{}", refusals(.0))]
     NotSupported(Vec<Change>),
+    /// A changed operator JWT is outside its period of validity.
+    #[error("{0}")]
+    Operator(String),
     /// Certificates do not load.
     #[error("{section}: {source}")]
     Tls {
@@ -165,6 +169,11 @@ fn check(
         config::diff(old, &options).into_iter().partition(|change| change.class == ReloadClass::Hot);
     if !refused.is_empty() {
         return Err(ReloadError::NotSupported(refused));
+    }
+    // An unchanged operator passes, so that its expiry does not block the renewal of a certificate.
+    for operator in options.trust.operators.iter().filter(|operator| !old.trust.operators.contains(operator))
+    {
+        operator.check_period(clock::unix_seconds()).map_err(ReloadError::Operator)?;
     }
     // Files may hold new certificates under the old names, so they are read again in any case.
     let client_tls = ClientService::prepare(&options);

@@ -117,6 +117,8 @@ impl Resolver {
     ) -> Result<(AccountKey, bool, Queued), UpdateError> {
         let options = self.bus.options();
         let verified = Verified::check(&options, name, token, claims)?;
+        let issuer = Some(verified.claims.issuer.as_str());
+        options.trust.check_period(issuer, clock::unix_seconds()).map_err(TokenError::Invalid)?;
         check_mappings(&verified.claims).map_err(TokenError::Invalid)?;
         let key = verified.key;
         let mut recent = self.writes.lock();
@@ -330,6 +332,9 @@ pub(super) fn deletion(options: &Options, token: &str, time: i64) -> Result<Vec<
         }
         _ if !claims.is_self_signed() => "not self signed",
         _ if !options.trust.trusted_keys.contains(&claims.issuer) => "not trusted",
+        _ if options.trust.check_period(Some(claims.issuer.as_str()), time).is_err() => {
+            "the operator's JWT has expired or is not valid yet"
+        }
         _ if claims.is_expired(time) => "request has expired",
         None => "malformed request",
         Some(keys) if keys.iter().any(is_system) => "not allowed to delete system account",

@@ -67,6 +67,9 @@ pub enum StartError {
     /// The installer thread does not start.
     #[error("resolver thread: {0}")]
     Thread(#[from] std::io::Error),
+    /// No operator's JWT is within its period of validity.
+    #[error("{0}")]
+    Period(String),
     /// The operator's `assert_server_version` is above the compatible version.
     #[error(
         "operator {operator} expected {part} version {wanted} > server {part} version {own}: upgrade the server, or lower assert_server_version"
@@ -131,6 +134,12 @@ impl Resolver {
             return Ok(None);
         }
         options.trust.operators.iter().try_for_each(check_version)?;
+        // One operator's expiry must not keep out the users of another.
+        let now = clock::unix_seconds();
+        options.trust.check_period(None, now).map_err(StartError::Period)?;
+        for error in options.trust.operators.iter().filter_map(|operator| operator.check_period(now).err()) {
+            tracing::warn!("The users of one operator cannot log in: {error}");
+        }
         let Prepared(http) = Self::prepare(&options)?;
         let directory = match &options.trust.resolver {
             Some(Kind::Full(full)) => Some(Directory::create(&full.directory)?),

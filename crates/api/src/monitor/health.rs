@@ -211,6 +211,9 @@ pub struct HealthzOptions {
     /// Also check that every enabled leafnode remote is connected.
     #[serde(skip_serializing_if = "is_zero")]
     pub leaf_remotes_connected: bool,
+    /// Also check that the JWT of at least one trusted operator is valid.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub operators_valid: bool,
     /// Only this account.
     #[serde(skip_serializing_if = "is_zero")]
     pub account: String,
@@ -234,6 +237,7 @@ impl HealthzOptions {
             js_server_only: query.boolean("js-server-only")?,
             js_meta_only: query.boolean("js-meta-only")?,
             leaf_remotes_connected: query.boolean("leaf-remotes-connected")?,
+            operators_valid: query.boolean("operators-valid")?,
             details: query.boolean("details")?,
             account: query.text("account").to_owned(),
             stream: query.text("stream").to_owned(),

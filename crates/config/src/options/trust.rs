@@ -35,6 +35,22 @@ pub struct Trust {
 }
 
 impl Trust {
+    /// Checks that an operator with the key `signer`, or without one any operator, is valid at `now`, in Unix
+    /// seconds. The keys of the option `trusted_keys` do not expire.
+    pub fn check_period(&self, signer: Option<&str>, now: i64) -> Result<(), String> {
+        let has_key = |operator: &&TrustedOperator| {
+            signer.is_none_or(|signer| operator.account_signers().any(|key| key == signer))
+        };
+        let mut result = Ok(());
+        for operator in self.operators.iter().filter(has_key) {
+            result = operator.check_period(now);
+            if result.is_ok() {
+                break;
+            }
+        }
+        result
+    }
+
     /// Checks the algorithm of a JWT against `allowed_algorithms`.
     pub fn check_algorithm(&self, token: &str) -> Result<(), &'static str> {
         if self.refuses_v1 && jwt::has_v1_header(token) {
@@ -79,6 +95,18 @@ pub struct TrustedOperator {
 }
 
 impl TrustedOperator {
+    /// Checks `exp` and `nbf` of its JWT against `now`, in Unix seconds.
+    pub fn check_period(&self, now: i64) -> Result<(), String> {
+        let (key, claims) = (&self.key, &self.claims);
+        if claims.is_expired(now) {
+            Err(format!("the JWT of operator {key} has expired (exp {}): renew it", claims.expires))
+        } else if claims.not_before > now {
+            Err(format!("the JWT of operator {key} is not valid yet (nbf {})", claims.not_before))
+        } else {
+            Ok(())
+        }
+    }
+
     /// The keys that may sign its accounts.
     pub fn account_signers(&self) -> impl Iterator<Item = &String> {
         (!self.strict_signing_key_usage).then_some(&self.key).into_iter().chain(&self.signing_keys)

@@ -12,6 +12,7 @@ mod imports;
 mod jetstream;
 mod nsc;
 mod older;
+mod operator_expiry;
 mod operator_reload;
 mod url;
 
