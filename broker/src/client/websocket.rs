@@ -142,18 +142,17 @@ fn check_origin(request: &Request<'_>, options: &WebSocket) -> Result<Option<Str
     let Some(text) = request.origin() else { return Ok(None) };
     let (origin, has_tls) = (Origin::parse(&text), options.tls.is_some());
     let shown = || text.chars().take(256).collect();
-    let is_host = |is_https| {
-        origin.is_some() && origin == request.host().and_then(|host| Origin::from_authority(is_https, &host))
-    };
+    let host = |is_https| request.host().and_then(|host| Origin::from_authority(is_https, &host));
+    let is_host = |is_https| origin.is_some() && origin == host(is_https);
     if options.same_origin && !is_host(has_tls) {
         return Err(Rejection::NotSameOrigin(shown()));
     }
     // A proxy may have terminated TLS for a listener that has none.
     let is_own = is_host(true) || is_host(has_tls);
-    // No website has an origin such as `capacitor://localhost`. Any can have `null`.
-    let is_app = text.split_once("://").is_some_and(|(scheme, _)| !["http", "https"].contains(&scheme));
-    if options.lists(&text) || ((is_own || is_app && origin.is_none()) && options.allowed_origins.is_empty())
-    {
+    // A development server has another port than the listener. No other machine can serve such a page.
+    let is_local = origin.as_ref().is_some_and(Origin::is_loopback)
+        && host(has_tls).is_some_and(|host| host.is_loopback());
+    if options.lists(&text) || ((is_own || is_local) && options.allowed_origins.is_empty()) {
         Ok(None)
     } else if options.allowed_origins.is_empty() && request.endpoint() != Endpoint::Leafnode {
         Ok(Some(shown()))

@@ -53,7 +53,7 @@ fn origins(field: &Field<'_>, report: &mut Report) -> Vec<Origin> {
                 position,
                 format!(
                     "unable to parse allowed origin {text:?}: allowed origins must be absolute URLs with http \
-                     or https scheme"
+                     or https scheme, or with the scheme of an app"
                 ),
             ),
         }

@@ -287,7 +287,7 @@ impl Overrides {
 /// A listener that neither other machines nor other web pages can use.
 fn console_listener() -> WebSocket {
     const PORT: u16 = 8080;
-    let origin = |host: &str| Origin { is_https: false, host: host.into(), port: PORT };
+    let origin = |host: &str| Origin { scheme: "http".into(), host: host.into(), port: PORT };
     WebSocket {
         no_tls: true,
         allowed_origins: vec![origin("localhost"), origin("127.0.0.1")],

@@ -1,6 +1,7 @@
 //! The `websocket` block.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use super::authorization::{AUTH_TIMEOUT_DEFAULT, Credentials};
@@ -99,23 +100,36 @@ pub struct CookieNames {
 /// A web origin (RFC 6454).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Origin {
-    /// Whether the scheme is `https` rather than `http`.
-    pub is_https: bool,
-    /// Lower-case host, without brackets.
+    /// Lower-case scheme: `http`, `https`, or that of an installed app or a browser extension.
+    pub scheme: String,
+    /// Lower-case host, without brackets. For other schemes than HTTP's, the whole authority.
     pub host: String,
-    /// The port, or the scheme's default.
+    /// The port, or the scheme's default. 0 for other schemes than HTTP's.
     pub port: u16,
 }
 
 impl Origin {
-    /// Parses an absolute `http` or `https` URL. A path is ignored.
+    /// Parses an absolute URL. A path is ignored.
     pub fn parse(text: &str) -> Option<Self> {
         let (scheme, authority, _) = jwt::split_url(text)?;
-        let is_https = scheme.eq_ignore_ascii_case("https");
-        if !is_https && !scheme.eq_ignore_ascii_case("http") {
-            return None;
+        let scheme = scheme.to_ascii_lowercase();
+        match scheme.as_str() {
+            "http" | "https" => Self::from_authority(scheme == "https", authority),
+            // These are addresses of the server, which no page has as its origin.
+            "ws" | "wss" | "nats" | "tls" => None,
+            _ => Some(Self { scheme, host: authority.to_ascii_lowercase(), port: 0 }),
         }
-        Self::from_authority(is_https, authority)
+    }
+
+    fn is_http(&self) -> bool {
+        matches!(self.scheme.as_str(), "http" | "https")
+    }
+
+    /// Whether this is a site on the browser's own machine.
+    pub fn is_loopback(&self) -> bool {
+        self.is_http()
+            && (self.host == "localhost"
+                || self.host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback()))
     }
 
     /// Parses `host`, `host:port` or `[address]:port`, as in a Host header.
@@ -131,14 +145,19 @@ impl Origin {
             return None;
         }
         let port = port.map_or(Some(if is_https { 443 } else { 80 }), |port| port.parse().ok())?;
-        Some(Self { is_https, host: host.to_ascii_lowercase(), port })
+        let scheme = if is_https { "https" } else { "http" };
+        Some(Self { scheme: scheme.to_owned(), host: host.to_ascii_lowercase(), port })
     }
 }
 
 impl std::fmt::Display for Origin {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(if self.is_https { "https://" } else { "http://" })?;
+        write!(f, "{}://", self.scheme)?;
+        if !self.is_http() {
+            return f.write_str(&self.host);
+        }
         if self.host.contains(':') { write!(f, "[{}]", self.host) } else { f.write_str(&self.host) }?;
-        if self.port == if self.is_https { 443 } else { 80 } { Ok(()) } else { write!(f, ":{}", self.port) }
+        let default = if self.scheme == "https" { 443 } else { 80 };
+        if self.port == default { Ok(()) } else { write!(f, ":{}", self.port) }
     }
 }

@@ -10,7 +10,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::block;
 use crate::mqtt::client::Connect;
 
-const OWN: &str = "http://localhost";
+const OWN: &str = "http://nats.example";
+const OWN_WITH_TLS: &str = "https://nats.example";
+const APP: &str = "capacitor://localhost";
 const OTHER: &str = "https://other.example";
 const LISTED: &str = "allowed_origins: [\"https://other.example\"]";
 
@@ -19,7 +21,12 @@ async fn myelin(options: &str, top: &str) -> Server {
 }
 
 fn upgrade(origin: &str) -> String {
+    upgrade_at("nats.example", origin)
+}
+
+fn upgrade_at(host: &str, origin: &str) -> String {
     request(&format!("Origin: {origin}\r\nCookie: session=secret\r\n"))
+        .replace("Host: localhost", &format!("Host: {host}"))
 }
 
 /// Whether a PING is answered after a CONNECT with these fields. With `null` it comes first.
@@ -46,10 +53,18 @@ async fn a_cookie_logs_in_only_pages_of_its_own_origin_or_a_listed_one() {
     let (cookie, token) = ("token_cookie: session", "authorization { token: secret, timeout: 60 }");
     let server = myelin(cookie, token).await;
     // The second is the own origin behind a proxy that terminates TLS.
-    for origin in [OWN, "https://localhost"] {
+    for origin in [OWN, OWN_WITH_TLS] {
         assert!(admits(&server, origin, &json!({})).await, "{origin}");
     }
-    for origin in [OTHER, "http://localhost:81", "http://a.localhost", "null"] {
+    for origin in [
+        OTHER,
+        "http://nats.example:81",
+        "http://a.nats.example",
+        "null",
+        APP,
+        "chrome-extension://abc",
+        "file://",
+    ] {
         assert!(!admits(&server, origin, &json!({})).await, "{origin}");
         assert!(!admits(&server, origin, &json!({"user": "any"})).await, "{origin}");
         assert!(admits(&server, origin, &json!({"auth_token": "secret"})).await, "{origin}");
@@ -65,12 +80,42 @@ async fn a_page_of_another_origin_is_not_admitted_without_a_login() {
         let (server, listing) = (myelin("", top).await, myelin(LISTED, top).await);
         for fields in [Value::Null, json!({})] {
             assert!(admits(&server, OWN, &fields).await, "{top} {fields}");
-            assert!(admits(&server, "capacitor://localhost", &fields).await, "{top} {fields}");
+            assert!(!admits(&server, APP, &fields).await, "{top} {fields}");
             assert!(!admits(&server, OTHER, &fields).await, "{top} {fields}");
             assert!(admits(&listing, OTHER, &fields).await, "{top} {fields}");
         }
         assert!(!admits(&server, OTHER, &json!({"auth_token": "made up"})).await, "{top}");
         assert_eq!(admits(&server, OTHER, &json!({"user": "u", "pass": "p"})).await, top == users);
+    }
+}
+
+#[tokio::test]
+async fn a_listed_app_logs_in_with_a_cookie() {
+    let options = format!("token_cookie: session, allowed_origins: [{APP:?}]");
+    let server = myelin(&options, "authorization { token: secret, timeout: 60 }").await;
+    assert!(admits(&server, APP, &json!({})).await);
+    let other = WebSocket::attempt(server.websocket_addr(), &upgrade("ionic://localhost")).await;
+    assert_eq!(other.status(), Some(403));
+}
+
+#[tokio::test]
+async fn a_loopback_host_trusts_pages_on_other_loopback_ports_unless_origins_are_listed() {
+    let (server, listing) = (myelin("", "").await, myelin(LISTED, "").await);
+    for (host, origin, is_admitted) in [
+        ("127.0.0.1:8080", "http://127.0.0.1:5173", true),
+        ("127.0.0.1:8080", "http://localhost:5173", true),
+        ("localhost:8080", "https://[::1]:5173", true),
+        ("nats.example", "http://localhost:5173", false),
+        ("localhost:8080", "http://localhost.example", false),
+        ("localhost:8080", OTHER, false),
+        ("localhost:8080", APP, false),
+        ("localhost:8080", "null", false),
+    ] {
+        let request = upgrade_at(host, origin);
+        let socket = WebSocket::attempt(server.websocket_addr(), &request).await;
+        assert_eq!(is_served(socket, &json!({})).await, is_admitted, "{origin} at {host}");
+        let socket = WebSocket::attempt(listing.websocket_addr(), &request).await;
+        assert_eq!(socket.status(), Some(if origin == OTHER { 101 } else { 403 }), "{origin} at {host}");
     }
 }
 
@@ -116,7 +161,7 @@ async fn the_certificate_of_a_browser_logs_in_only_pages_of_its_own_origin() {
     let builder = Builder::new(&Target::myelin()).file("ca.pem", authority.pem());
     let server = builder.identity("ws", &authority.server("ws")).config(config).start().await;
     let identity = authority.server("ann");
-    for (origin, is_own) in [("https://localhost", true), (OWN, false), (OTHER, false)] {
+    for (origin, is_own) in [(OWN_WITH_TLS, true), (OWN, false), (OTHER, false)] {
         let to = async |path| {
             let stream = certs::connect(server.websocket_addr(), &authority, Some(&identity)).await.unwrap();
             WebSocket::over(stream, &upgrade(origin).replacen('/', path, 1)).await

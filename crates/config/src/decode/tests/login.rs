@@ -43,10 +43,23 @@ fn the_websocket_block_is_decoded() {
 }
 
 #[test]
+fn the_origin_of_an_app_is_listed_with_its_scheme() {
+    let text = "websocket { port: 1, no_tls: true, origins: ['Capacitor://localhost', 'file://'] }";
+    let block = options(text).websocket.unwrap();
+    let shown: Vec<_> = block.allowed_origins.iter().map(ToString::to_string).collect();
+    assert_eq!(shown, ["capacitor://localhost", "file://"]);
+    assert!(block.lists("capacitor://localhost") && block.lists("file://"));
+    for origin in ["ionic://localhost", "capacitor://other", "http://localhost", "null"] {
+        assert!(!block.lists(origin), "{origin}");
+    }
+}
+
+#[test]
 fn invalid_websocket_blocks_are_refused() {
     assert_refused("websocket { port: 1 }", "websocket requires TLS configuration");
     for (entry, part) in [
         ("origins: 'app.example'", "absolute URLs"),
+        ("origins: 'wss://app.example'", "absolute URLs"),
         ("headers { Upgrade: x }", "invalid header \"Upgrade\" not allowed"),
         ("headers { sec-websocket-key: x }", "prefix not allowed"),
         ("headers { A: \"x\\r\\nB: y\" }", "line breaks"),
