@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use broker::base::{COMPATIBLE_VERSION, VERSION, logging};
+use broker::base::{COMPATIBLE_VERSION, VERSION, clock, logging};
 use broker::cli_loader::FileLoader;
 use broker::jetstream::Backup;
 use broker::server::reload::{self, ReloadError};
@@ -80,6 +80,12 @@ fn test(program: &str, command: CommandLine) -> ExitCode {
                 return fail(&format!("{program}: {path}: {e}"));
             }
             if let Err(e) = Backup::default().prepare(&loaded.options) {
+                return fail(&format!("{program}: {path}: {e}"));
+            }
+            // A running server outlasts its operator's JWT, and can still reload.
+            if matches!(command.action, Action::Test)
+                && let Err(e) = loaded.options.trust.check_period(None, clock::unix_seconds())
+            {
                 return fail(&format!("{program}: {path}: {e}"));
             }
             let digest = loaded.digest.as_deref().unwrap_or_default();

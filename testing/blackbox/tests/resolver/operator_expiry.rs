@@ -55,8 +55,10 @@ async fn a_server_without_a_valid_operator_does_not_start() {
         [(json!({"exp": now() - 600}), HAS_EXPIRED), (json!({"nbf": now() + 600}), "is not valid yet")]
     {
         let config = Operator::new(claims).memory_config(&[]);
-        let finished = Builder::new(&Target::myelin()).config(config).run().await;
-        assert!(finished.stderr.contains(text), "{finished:?}");
+        let builder = || Builder::new(&Target::myelin()).config(&config);
+        for finished in [builder().run().await, builder().args(["-t"]).run().await] {
+            assert!(finished.code == Some(1) && finished.stderr.contains(text), "{finished:?}");
+        }
     }
 }
 
