@@ -19,7 +19,6 @@ jobs:
     timeout-minutes: ${{ inputs.long-stage && 360 || 120 }}
     env:
       CARGO_INCREMENTAL: 0
-      CARGO_PROFILE_DEV_CODEGEN_UNITS: 1
       GOALS: ${{ inputs.long-stage && 'test-long' || 'setup test test-system test-sample' }}
       STAGES: ${{ inputs.long-stage }}
     steps:

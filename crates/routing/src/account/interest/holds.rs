@@ -45,7 +45,7 @@ struct Table<S>(Box<Sublist<Arc<Subscription<S>>>>);
 impl<S> Table<S> {
     fn new() -> Self {
         TABLES.fetch_add(1, Release);
-        Self(Box::new(Sublist::new()))
+        Self(Box::default())
     }
 }
 
