@@ -173,12 +173,7 @@ elif [ "$tier" = basic ]; then
   start_lane 0 broker
 else
   start_lane 10 doc go lint previous
-  # The later stages keep two cores busy, so the unit tests would starve beside them.
-  start_lane 10 unit
-  unit_lane=$!
-  start_lane 0 console differential local
-  wait $unit_lane $!
-  start_lane 0 broker operator e2e release
+  start_lane 0 unit broker differential local console operator e2e release
 fi
 wait
 report
