@@ -39,8 +39,13 @@ async fn long_letters_are_listed_replayed_and_discarded_during_a_rollout() {
             js.publish_with("S", &[("Trace", job)], job).await;
             fail(&mut js, "S", 1).await;
         }
-        expect(server, "list DEAD --contains b", 0, "S/w  S  terminated no database\n1 dead letter listed")
-            .await;
+        expect(
+            server,
+            "list DEAD --contains b",
+            0,
+            "S/w  key=S  S  terminated no database\n1 dead letter listed",
+        )
+        .await;
         expect(server, "discard DEAD --limit 1 --force", 0, "1 dead letter discarded").await;
         expect(server, "replay DEAD --fairness-key S", 0, "4 dead letters replayed").await;
         for job in ["b", "c", "d", "e"] {
