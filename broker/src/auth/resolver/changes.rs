@@ -123,7 +123,6 @@ impl Resolver {
         let key = verified.key;
         let mut recent = self.writes.lock();
         check_order(verified.claims.issued_at, self.latest_issue(&options, key))?;
-        self.check_deletion(&verified)?;
         let is_kept = |directory: &&Directory| {
             matches!(options.trust.resolver, Some(Kind::Full(_)))
                 || directory.contains(key)
@@ -181,9 +180,6 @@ impl Resolver {
         };
         if writer == Writer::Peer && recent.0.get(&key).is_some_and(is_outdated) {
             return Ok(None);
-        }
-        if writer != Writer::Peer {
-            self.check_deletion(&new)?;
         }
         let Some(written) = self.merge_time(directory, &new, writer)? else { return Ok(None) };
         // A stored JWT that is unreadable or not trusted is replaced. If a cache has evicted the file,

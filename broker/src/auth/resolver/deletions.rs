@@ -1,11 +1,8 @@
-//! Keeps deleted accounts deleted, and brings deletions to full resolvers that missed them.
+//! Brings deletions to full resolvers that missed them.
 //!
-//! A resolver with a directory keeps the signed request that deleted an account. Only a JWT that was issued after that
-//! request brings the account back. A cache follows its peers instead, because they may have refused the request.
-//!
-//! When a peer offers a deleted account, a full resolver refuses the JWT and publishes the request with its time. A
-//! resolver that receives it answers with its JWT if that was issued after the request and stored after the deletion.
-//! Otherwise it deletes the account.
+//! A full resolver keeps the signed request that deleted an account. When a peer offers that account, it refuses the
+//! JWT and publishes the request with its time. The same JWT may have been pushed again since, so the later event
+//! wins: a resolver deletes a file that is older than the deletion, and answers with the JWT of a newer one.
 //!
 //! The time of a file is therefore that of its push. A copy from a peer gets the JWT's issue time, so that copying
 //! never outranks a deletion. nats-server takes no part in this.
@@ -13,7 +10,6 @@
 use std::sync::Arc;
 
 use config::options::Resolver as Kind;
-use jwt::GenericClaims;
 use serde::{Deserialize, Serialize};
 
 use super::backlog::wait_for_room;
@@ -21,7 +17,7 @@ use super::changes::{Writer, capacity, deletion};
 use super::directory::Directory;
 use super::key::AccountKey;
 use super::verify::Verified;
-use super::{DirectoryError, Inbox, Resolver, TokenError, UpdateError};
+use super::{DirectoryError, Inbox, Resolver, UpdateError};
 use crate::base::clock;
 use crate::bus::Account;
 
@@ -80,14 +76,7 @@ impl Resolver {
         request: &str,
         time: i64,
     ) -> Result<(), DirectoryError> {
-        self.directory.as_ref().map_or(Ok(()), |directory| directory.record_deletion(keys, request, time))
-    }
-
-    /// Refuses a JWT that was not issued after its account's deletion. Blocks.
-    pub(super) fn check_deletion(&self, new: &Verified) -> Result<(), UpdateError> {
-        let Some(directory) = &self.directory else { return Ok(()) };
-        let Some((request, _)) = directory.deletion(new.key)? else { return Ok(()) };
-        Ok(check_issued_after(&request, new)?)
+        self.full_directory().map_or(Ok(()), |directory| directory.record_deletion(keys, request, time))
     }
 
     /// The time for the file of a JWT that was not pushed, or `None` if the account was deleted since its issue.
@@ -103,9 +92,8 @@ impl Resolver {
         }
         let issued = new.claims.issued_at.saturating_mul(NANOS_PER_SECOND).min(now);
         Ok(match directory.deletion(new.key)? {
-            Some((request, _)) if check_issued_after(&request, new).is_err() => None,
             Some((_, deleted)) if writer == Writer::Peer && issued <= deleted => None,
-            // The configuration has a later JWT, which counts as a push.
+            // The configuration asks for the account, which counts as a push.
             Some(_) if writer != Writer::Peer => Some(now),
             _ => Some(issued.max(directory.written(new.key).unwrap_or(0))),
         })
@@ -143,14 +131,9 @@ impl Resolver {
             return Ok(None);
         };
         let (options, mut recent) = (self.bus.options(), self.writes.lock());
-        let is_reissued = |request: &str| {
-            let stored = directory.read(key).ok().flatten();
-            let stored = stored.and_then(|text| Verified::decode(&options, key, &text).ok());
-            stored.is_none_or(|stored| check_issued_after(request, &stored).is_ok())
-        };
         match (&event.change, directory.written(key)) {
             (Change::Deleted(_), None) => {}
-            (Change::Deleted(request), Some(time)) if time > event.time && is_reissued(request.as_str()) => {
+            (Change::Deleted(_), Some(time)) if time > event.time => {
                 let pushed = directory.read(key)?.map(Change::Pushed);
                 return Ok(pushed.map(|change| Event { account: key.to_string(), time, change }));
             }
@@ -174,7 +157,6 @@ impl Resolver {
                 let known = deleted.or_else(|| written.filter(|_| directory.has_token(key, token)));
                 if known.is_some_and(|time| time < event.time) {
                     let pushed = Verified::decode(&options, key, token)?;
-                    self.check_deletion(&pushed)?;
                     directory.write(
                         key,
                         (&pushed.token, pushed.claims.expires),
@@ -188,16 +170,5 @@ impl Resolver {
             }
         }
         Ok(None)
-    }
-}
-
-/// Compares an account's JWT with a request that deletes it. Both times are the signer's, so all servers agree.
-fn check_issued_after(request: &str, account: &Verified) -> Result<(), TokenError> {
-    let issued_at = account.claims.issued_at;
-    match GenericClaims::decode(request) {
-        Ok(request) if issued_at <= request.issued_at => {
-            Err(TokenError::Deleted(issued_at, request.issued_at))
-        }
-        _ => Ok(()),
     }
 }

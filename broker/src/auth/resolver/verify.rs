@@ -26,9 +26,6 @@ pub enum TokenError {
     /// The server has a JWT of the account that was issued later.
     #[error("jwt is older than the stored jwt, it must be re-issued (iat {0}, stored {1})")]
     Older(i64, i64),
-    /// The operator deleted the account after it had issued the JWT, or in the same second.
-    #[error("jwt was deleted, it must be re-issued (iat {0}, deleted {1})")]
-    Deleted(i64, i64),
     /// Its claims break a rule.
     #[error("{0}")]
     Invalid(String),

@@ -23,7 +23,7 @@ async fn await_stored(server: &Server, key: &Key, is_stored: bool) {
 #[tokio::test]
 async fn a_server_that_was_down_deletes_the_account_too() {
     let (issuer, key) = (Issuer::new(), Key::account());
-    let (mut cluster, _) = start(&issuer, &key).await;
+    let (mut cluster, token) = start(&issuer, &key).await;
     cluster[1].stop().await;
     issuer.delete(&cluster[0], &key).await;
     cluster[0].stop().await;
@@ -33,28 +33,23 @@ async fn a_server_that_was_down_deletes_the_account_too() {
     for server in cluster.servers() {
         assert!(!is_admitted(server, &key).await && stored(server, &key).is_none());
     }
-    issuer.push(&cluster[0], &issuer.account(&key, json!({}))).await;
+    issuer.push(&cluster[0], &token).await;
     await_admitted(&cluster[1], &key).await;
 }
 
 #[tokio::test]
-async fn a_push_to_a_server_that_missed_the_deletion_outranks_it_only_with_a_later_jwt() {
-    for is_reissued in [false, true] {
-        let (issuer, key) = (Issuer::new(), Key::account());
-        let (mut cluster, old) = start(&issuer, &key).await;
-        cluster[0].stop().await;
-        issuer.delete(&cluster[1], &key).await;
-        cluster[1].stop().await;
-        cluster[0].restart().await;
-        let token = if is_reissued { issuer.account(&key, json!({})) } else { old };
-        issuer.push(&cluster[0], &token).await;
-        cluster[1].restart().await;
-        for server in cluster.servers() {
-            await_stored(server, &key, is_reissued).await;
-        }
-        for server in cluster.servers() {
-            assert_eq!(is_admitted(server, &key).await, is_reissued);
-        }
+async fn a_later_push_of_the_same_jwt_outranks_the_deletion() {
+    let (issuer, key) = (Issuer::new(), Key::account());
+    let (mut cluster, token) = start(&issuer, &key).await;
+    cluster[0].stop().await;
+    issuer.delete(&cluster[1], &key).await;
+    cluster[1].stop().await;
+    cluster[0].restart().await;
+    issuer.push(&cluster[0], &token).await;
+    cluster[1].restart().await;
+    await_stored(&cluster[1], &key, true).await;
+    for server in cluster.servers() {
+        assert!(is_admitted(server, &key).await);
     }
 }
 

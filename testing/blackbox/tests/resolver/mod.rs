@@ -27,7 +27,7 @@ const FULL: &str = r#"{type: full, dir: "%DIR%/jwt", allow_delete: true, interva
 const UPDATE: &str = "$SYS.REQ.CLAIMS.UPDATE";
 const EXPIRED: &str = "Account Authentication Expired";
 
-/// An operator whose account JWTs and deletions have increasing times of issue, so that each is newer than the last.
+/// An operator whose account JWTs have increasing times of issue, so that each is newer than the last.
 struct Issuer {
     operator: Operator,
     issued_at: AtomicU64,
@@ -49,8 +49,8 @@ impl Issuer {
 
     /// A signed request to delete an account.
     fn deletion(&self, key: &Key) -> String {
-        let (signer, iat) = (&self.operator.key, self.issued_at.fetch_add(1, Relaxed));
-        signer.issue(json!({"sub": signer.public(), "iat": iat, "nats": {"accounts": [key.public()]}}))
+        let signer = &self.operator.key;
+        signer.issue(json!({"sub": signer.public(), "nats": {"accounts": [key.public()]}}))
     }
 
     fn config(&self, resolver: &str, preload: &[&str]) -> String {

@@ -53,29 +53,6 @@ async fn a_deleted_account_does_not_return_with_an_older_jwt() {
 }
 
 #[tokio::test]
-async fn a_deleted_account_returns_only_with_a_jwt_that_is_later_than_the_request() {
-    if !target().is_myelin() {
-        return;
-    }
-    let hard = r#"{type: full, dir: "%DIR%/jwt", allow_delete: true, hard_delete: true}"#;
-    for resolver in [FULL, hard, r#"{type: cache, dir: "%DIR%/jwt"}"#] {
-        let (issuer, key) = (Issuer::new(), Key::account());
-        let [last, unused] = [(); 2].map(|()| issuer.account(&key, json!({})));
-        let mut server = issuer.server(resolver, &[&last]).await;
-        issuer.delete(&server, &key).await;
-        let response = issuer.ask(&server, super::UPDATE, &last).await;
-        assert!(response.contains("jwt was deleted"), "{resolver}: {response}");
-        server.stop().await;
-        server.restart().await;
-        assert!(!is_admitted(&server, &key).await, "{resolver}");
-        server.reload(&issuer.config(resolver, &[&unused])).await.unwrap();
-        assert!(!is_admitted(&server, &key).await, "{resolver}");
-        server.reload(&issuer.config(resolver, &[&issuer.account(&key, json!({}))])).await.unwrap();
-        assert!(is_admitted(&server, &key).await, "{resolver}");
-    }
-}
-
-#[tokio::test]
 async fn a_reload_of_an_older_preload_or_file_keeps_a_revocation() {
     if !target().is_myelin() {
         return;
