@@ -153,11 +153,13 @@ impl DeadLetters {
         let Some(message) = store.load(sequence)? else { return Ok(()) };
         let size = rules.stored_size(&message.subject, &message.headers, &message.payload);
         self.bytes += size;
-        let subject = self.subjects.entry(message.subject.clone()).or_default();
-        subject.messages += 1;
-        subject.prefix.released.remove(&sequence);
+        // A slice of the loaded record would keep its payload in memory.
+        let subject = Bytes::copy_from_slice(&message.subject);
+        let of_subject = self.subjects.entry(subject.clone()).or_default();
+        of_subject.messages += 1;
+        of_subject.prefix.released.remove(&sequence);
         self.prefix.released.remove(&sequence);
-        let held = HeldMessage { subject: message.subject, size, consumers: BTreeSet::from([consumer]) };
+        let held = HeldMessage { subject, size, consumers: BTreeSet::from([consumer]) };
         self.messages.insert(sequence, held);
         Ok(())
     }
@@ -204,9 +206,13 @@ impl DeadLetters {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+
     use api::jetstream::stream::StreamConfig;
     use store::Timestamp;
-    use store::stream::{Append, Expiry, MemoryStore};
+    use store::disk::fault::FaultDisk;
+    use store::stream::{Append, Cache, Expiry, FileOptions, FileStore, MemoryStore};
 
     use super::*;
 
@@ -252,6 +258,21 @@ mod tests {
         assert_eq!(search(&mut held, &store, None, 1), (Some(1001), 1));
         held.release(1, 500);
         assert_eq!(search(&mut held, &store, None, 1), (Some(500), 1));
+    }
+
+    #[test]
+    fn a_held_message_keeps_no_payload_in_memory() {
+        let options = FileOptions::new(7, Arc::new(Cache::new(1 << 20)));
+        let (mut store, _) =
+            FileStore::open(Arc::new(FaultDisk::new(1)), Path::new("/stream"), options).unwrap();
+        let (timestamp, payload, expiry) = (Timestamp(1), &vec![0; 100_000], Expiry::MaxAge);
+        store
+            .append(Append { sequence: 1, timestamp, subject: b"a", headers: b"", payload, expiry })
+            .unwrap();
+        let mut held = DeadLetters::default();
+        held.hold(&store, &Rules::new(&StreamConfig::default()), 1, 1).unwrap();
+        let subject = held.release(1, 1).unwrap().try_into_mut().expect("the subject has its own allocation");
+        assert!(subject.capacity() < 100, "{}", subject.capacity());
     }
 
     #[test]
