@@ -127,7 +127,7 @@ impl Planted {
             (Some(Plant::LettersFaked), Some(reply))
                 if message.to == "S1.k0" && message.body.starts_with(JOB_PREFIX.as_bytes()) =>
             {
-                *message = Message::new(reply, r#"{"stream":"S1","seq":1}"#);
+                *message = Message::new(reply, r#"{"stream":"S1","seq":1,"kept":true}"#);
             }
             (Some(Plant::ReadsCached), Some(reply)) if message.to.contains(".MSG.GET.") => {
                 self.reads.insert(reply.clone(), message.body.clone());
