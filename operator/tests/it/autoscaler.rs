@@ -655,7 +655,7 @@ async fn a_wrong_spec_is_refused_with_a_sentence_that_says_what_to_do() {
     let cases = [
         (json!({ "minReplicas": 7 }), "minReplicas must not be above maxReplicas"),
         (json!({ "idleReplicas": 1 }), "idleReplicas must not be above minReplicas"),
-        (json!({ "sources": [] }), "should have at least 1 items"),
+        (json!({ "sources": [] }), "have at least 1 item"),
         (json!({ "sources": [both] }), "exactly one of consumer, workqueue, queueGroup and service"),
         (json!({ "sources": [group()] }), "lose requests at zero replicas"),
         (
